@@ -13,6 +13,7 @@ struct checked_command {
     const struct command *c;
     const struct bytes *args;
     uint32_t n_args;
+    uint32_t checked_key; /* The keys up to this argument are known to be permitted. */
 };
 
 /* A selector's reason for denying a command, and the argument that it failed on. */
@@ -139,7 +140,7 @@ static bool permits_keys(const struct acl_selector *s, const struct checked_comm
                          struct selector_denial *f)
 {
     const struct bytes *args = call->args;
-    uint32_t at = 0, access = required_key_access(call, true);
+    uint32_t at = call->checked_key, access = required_key_access(call, at == 0);
 
     while ((at = command_next_key(call->c, at, args, call->n_args)) != 0) {
         if (!pattern_set_matches(&s->keys, args[at], access))
@@ -177,7 +178,7 @@ static NOT_INLINED bool check_selectors(const struct acl_user *user, const struc
                                         const struct bytes *args, uint32_t n_args,
                                         struct acl_denial *denial)
 {
-    const struct checked_command call = {c, args, n_args};
+    const struct checked_command call = {c, args, n_args, 0};
     struct selector_denial furthest = {.arg_index = 0}, f;
 
     for (uint32_t i = 0; i < user->n_selectors; i++) {
@@ -205,11 +206,33 @@ bool acl_check_command(const struct acl_user *user, const struct command *c,
     return check_selectors(user, c, args, n_args, denial);
 }
 
+bool acl_continue_check(const struct acl_user *user, const struct command *c,
+                        const struct bytes *args, uint32_t n_args, struct acl_progress *p,
+                        uint32_t n_max)
+{
+    struct checked_command call = {c, args, n_args, 0};
+    struct selector_denial unused;
+
+    for (; !p->is_permitted && p->selector < user->n_selectors; p->selector++, p->key = 0) {
+        const struct acl_selector *s = &user->selectors[p->selector];
+        for (uint32_t at;
+             !s->keys.matches_all && (at = command_next_key(c, p->key, args, n_args)) != 0;
+             p->key = at) {
+            if (n_max-- == 0) return false;
+            if (!pattern_set_matches(&s->keys, args[at], required_key_access(&call, p->key == 0)))
+                break;
+        }
+        call.checked_key = p->key;
+        p->is_permitted = selector_permits_call(s, &call, &unused);
+    }
+    return true;
+}
+
 bool acl_check_with_key(const struct acl_user *user, const struct command *c,
                         const struct bytes *args, uint32_t n_args, const struct bytes *key,
                         uint32_t access)
 {
-    const struct checked_command call = {c, args, n_args};
+    const struct checked_command call = {c, args, n_args, 0};
     struct selector_denial unused;
 
     for (uint32_t i = 0; i < user->n_selectors; i++) {
@@ -225,7 +248,7 @@ bool acl_check_with_key(const struct acl_user *user, const struct command *c,
 bool acl_check_feed(const struct acl_user *user, const struct command *c, const struct bytes *args,
                     uint32_t n_args, struct acl_denial *denial)
 {
-    const struct checked_command call = {c, args, n_args};
+    const struct checked_command call = {c, args, n_args, 0};
     const struct command *missing = c, *feed = command_by_id(COMMAND_KEYSPACE_FEED);
 
     for (uint32_t i = 0; i < user->n_selectors; i++) {

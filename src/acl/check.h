@@ -28,6 +28,16 @@ struct acl_denial {
 bool acl_check_command(const struct acl_user *user, const struct command *c,
                        const struct bytes *args, uint32_t n_args, struct acl_denial *denial);
 
+struct acl_progress {
+    uint32_t selector, key; /* This selector permits the keys up to this argument. */
+    bool is_permitted;
+};
+/* Works like acl_check_command(), but matches at most `n_max` keys in one call. Returns true once
+ * p->is_permitted is the result. `p` must start zeroed. */
+bool acl_continue_check(const struct acl_user *user, const struct command *c,
+                        const struct bytes *args, uint32_t n_args, struct acl_progress *p,
+                        uint32_t n_max);
+
 /* Returns whether one selector permits the command, which acl_check_command() has accepted, and
  * also grants `access` to `key`, or to all keys if `key` is NULL. */
 bool acl_check_with_key(const struct acl_user *user, const struct command *c,

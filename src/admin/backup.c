@@ -350,18 +350,6 @@ bool backup_check_leads_shard(struct server *s, struct client_ctx *c, struct gro
     return false;
 }
 
-struct request *backup_new_leader_check_request(struct server *s, struct group_id group)
-{
-    /* The read is a WATCH request without keys, which reads no data. */
-    const struct forward f = {.kind = FORWARD_WATCH, .resp_version = 2};
-    struct request *r = request_new(s, FORWARD_WATCH, group, 2);
-
-    forward_encode(&r->body, &f);
-    r->reads_only = true;
-    r->read = READ_LINEARIZABLE;
-    return r;
-}
-
 static void reply_timed_out(struct server *s, struct client_ctx *c)
 {
     client_reply_error(s, c,
@@ -407,7 +395,7 @@ void backup_begin_command(struct server *s, struct client_ctx *c, struct bytes n
     begin->term = info.term;
     if (!MUTATED(s->config.mutant == MUTANT_backup_of_checkpoint))
         begin->required_index = info.last;
-    task_submit_request(s, &begin->task, backup_new_leader_check_request(s, group));
+    task_submit_request(s, &begin->task, request_new_leader_check(s, group));
     task_start(s, &begin->task);
 }
 

@@ -66,9 +66,6 @@ bool backup_describe_shard(const struct server *s, struct group_id group,
 /* Returns whether the shard exists and this server leads it. If not, also replies to the
  * client with an error or a redirect. */
 bool backup_check_leads_shard(struct server *s, struct client_ctx *c, struct group_id group);
-/* Returns a new request for a linearizable read of no keys. A successful read proves that
- * a majority still accepts the shard's leader. */
-struct request *backup_new_leader_check_request(struct server *s, struct group_id group);
 
 /* ---- backup_hold.c ---- */
 /* Executes BACKUP HOLD. `args` are the shard numbers. */

@@ -140,7 +140,7 @@ static bool backup_fix_step(struct server *s, struct task *t)
     if (t->last_result.outcome != ERROR_NONE) return task_fail(t, t->last_result.outcome);
     if (f->n_leader_checks < b->n_held_shards) {
         task_submit_request(
-            s, t, backup_new_leader_check_request(s, b->held_shards[f->n_leader_checks++].group));
+            s, t, request_new_leader_check(s, b->held_shards[f->n_leader_checks++].group));
         return false;
     }
     if (t->deadline.ns == 0) t->deadline.ns = s->now.ns + CHECKPOINT_WAIT_MS * NS_PER_MS;
@@ -203,7 +203,7 @@ void backup_fix_command(struct server *s, struct client_ctx *c)
     }
     struct backup_fix_task *f = task_new(s, c, &kind);
     f->n_leader_checks = 1;
-    task_submit_request(s, &f->task, backup_new_leader_check_request(s, b->held_shards[0].group));
+    task_submit_request(s, &f->task, request_new_leader_check(s, b->held_shards[0].group));
     task_start(s, &f->task);
 }
 

@@ -121,25 +121,21 @@ static void describe_command(struct server *s, const struct client *c, struct au
 static void describe_multi_queue(struct server *s, const struct client *c,
                                  struct audit_description *d)
 {
-    struct forward f = {.commands = cursor_of(buf_bytes(&c->multi_queue))};
+    struct cursor in = cursor_of(buf_bytes(&c->multi_queue));
     struct buf array = buf_new(s->mem);
-    const struct command *container;
     uint8_t database;
 
     d->element = 0;
     for (uint32_t i = 0; i < c->n_queued; i++) {
-        const uint32_t n = forward_peek_n_args(&f);
-        array.len = 0;
-        struct bytes *args = (void *)buf_extend(&array, n * sizeof *args);
-        forward_next_command(&f, args);
-        const struct command *command = command_find(args, n, &container);
-        describe_command(s, c, d, command, args, n);
-        if (command->id == COMMAND_SELECT &&
-            database_parse_number(args[1], &database) == ERROR_NONE)
+        const struct parsed_command call = command_decode_next(&in, &array);
+        describe_command(s, c, d, call.command, call.args, call.n_args);
+        if (call.command->id == COMMAND_SELECT &&
+            database_parse_number(call.args[1], &database) == ERROR_NONE)
             d->database = database;
         /* A subscription command has one reply for each channel, or one error. So unless it names
          * exactly one channel, the positions of later replies in the reply to EXEC are unknown. */
-        if ((command->flags & CF_SUBSCRIPTION) && n != 2) d->element = AUDIT_UNKNOWN_ELEMENT;
+        if ((call.command->flags & CF_SUBSCRIPTION) && call.n_args != 2)
+            d->element = AUDIT_UNKNOWN_ELEMENT;
         if (d->element >= 0) d->element++;
     }
     buf_free(&array);

@@ -152,6 +152,7 @@ static void client_remove(struct server *s, struct client *c)
     pacing_on_disconnect(s, c);
     input_grant_release(s, c);
     wide_reads_on_disconnect(s, c);
+    large_command_end(s, c);
     resp_parser_free(&c->parser);
     buf_free(&c->input);
     buf_free(&c->multi_queue);
@@ -168,8 +169,7 @@ static void client_remove(struct server *s, struct client *c)
 static void free_orphaned_replies(struct server *s)
 {
     for (uint32_t i = 0; i < s->route->timers.count; i++) {
-        struct request *r = (struct request *)(void *)((char *)s->route->timers.nodes[i] -
-                                                       offsetof(struct request, timer));
+        struct request *r = CONTAINER_OF(s->route->timers.nodes[i], struct request, timer);
         if (r->reply != NULL && r->reply->client_ctx == NULL) pending_reply_free(s, r->reply);
         r->reply = NULL;
     }
@@ -212,7 +212,7 @@ void clients_compute_stats(const struct server *s, struct client_connection_stat
     };
     for (const struct client *c = s->client->first; c != NULL; c = c->next) {
         out->n_blocked += c->client_ctx.awaits_command || c->client_ctx.awaits_all_replies ||
-                          c->awaits_unpause;
+                          c->delay == DELAY_PAUSE;
         out->n_awaiting_space += c->client_ctx.awaits_space || c->wide_reads.is_waiting;
         if (c->input.len - c->input_offset > out->input_bytes_max)
             out->input_bytes_max = c->input.len - c->input_offset;
@@ -434,10 +434,9 @@ static size_t unparsed_bytes(const struct client *c)
 static bool may_parse(const struct client *c)
 {
     return !(c->client_ctx.awaits_command || c->client_ctx.awaits_all_replies ||
-             c->awaits_key_service || c->awaits_unpause || c->client_ctx.is_backpressured ||
-             c->close_after_reply || c->close_asap || c->client_ctx.is_disconnected ||
-             c->is_throttled || c->wide_reads.is_waiting || c->exec_steps != NULL ||
-             c->is_tunnel_entry);
+             c->delay != DELAY_NONE || c->client_ctx.is_backpressured || c->close_after_reply ||
+             c->close_asap || c->client_ctx.is_disconnected || c->wide_reads.is_waiting ||
+             c->exec_steps != NULL || c->is_tunnel_entry);
 }
 
 static bool has_too_many_unsent_replies(const struct server *s, const struct client *c,
@@ -453,7 +452,7 @@ static bool has_too_many_unsent_replies(const struct server *s, const struct cli
 /* Returns whether the client waits for memory, so that more input would only pile up. */
 static bool awaits_memory(const struct server *s, const struct client *c)
 {
-    return c->input_grant.is_waiting || c->is_throttled ||
+    return c->input_grant.is_waiting || c->delay == DELAY_THROTTLE ||
            (!c->client_ctx.authenticated && unparsed_bytes(c) >= UNAUTHENTICATED_BUFFER_BYTES &&
             (!may_parse(c) || c->client_ctx.needs_parse)) ||
            (c->client_ctx.is_backpressured && unparsed_bytes(c) > 0 &&
@@ -625,30 +624,33 @@ static inline bool delay_command_if_needed(struct server *s, struct client *c,
                                            const struct command *command, const struct bytes *args,
                                            uint32_t n_args)
 {
-    if ((UNLIKELY(c->client_ctx.deferred_publishes.len > 0) &&
-         publish_delays_command(s, &c->client_ctx, command)) ||
-        reroute_blocks_parsing(s, &c->client_ctx) ||
-        (c->client_ctx.n_unready_replies > 0 &&
-         (command_awaits_earlier_replies(c, command) ||
-          (command != NULL && (command->flags & CF_KEYLESS) &&
-           match_queue_is_needed(s, command, args, n_args)))))
+    if (UNLIKELY(n_args > request_args_per_step(s)) &&
+        !large_command_prepare(s, c, command, args, n_args))
+        client_schedule_parse(s, &c->client_ctx);
+    else if ((UNLIKELY(c->client_ctx.deferred_publishes.len > 0) &&
+              publish_delays_command(s, &c->client_ctx, command)) ||
+             reroute_blocks_parsing(s, &c->client_ctx) ||
+             (c->client_ctx.n_unready_replies > 0 &&
+              (command_awaits_earlier_replies(c, command) ||
+               (command != NULL && (command->flags & CF_KEYLESS) &&
+                match_queue_is_needed(s, command, args, n_args)))))
         c->client_ctx.awaits_all_replies = true;
     else if (UNLIKELY(s->serve_keys_at.ns != 0) && must_await_key_service(s, command))
-        c->awaits_key_service = true;
+        c->delay = DELAY_KEY_SERVICE;
     else if (UNLIKELY(s->client->pause != PAUSE_NONE) &&
              client_pause_delays_command(s, c, command, args, n_args))
-        c->awaits_unpause = true;
+        c->delay = DELAY_PAUSE;
     else if (UNLIKELY(s->route->throttle.any_server_holds_writes || c->throttled_at.ns != 0) &&
              cross_shard_write_must_wait(s, c, command, args, n_args))
-        c->is_throttled = true;
+        c->delay = DELAY_THROTTLE;
     else
-        return false;
+        return UNLIKELY(s->client->wide_reads.is_limited) &&
+               wide_read_must_wait(s, c, command, args, n_args);
     return true;
 }
 
-/* Parses and starts the commands in `input`, up to the limits for one event loop iteration. Returns
- * the number of bytes consumed. */
-static size_t parse_and_run_commands(struct server *s, struct client *c, struct bytes input)
+/* Does the work of parse_and_run_commands(). */
+static size_t run_commands(struct server *s, struct client *c, struct bytes input)
 {
     struct client_memory *memory = &s->route->memory;
     size_t at = 0, prefetched_end = 0;
@@ -680,12 +682,11 @@ static size_t parse_and_run_commands(struct server *s, struct client *c, struct 
             c->client_ctx.is_backpressured = exceeds_backpressure_limits(s, c, 2);
             continue;
         }
-        if (delay_command_if_needed(s, c, command, parsed.args, parsed.n_args) ||
-            (UNLIKELY(s->client->wide_reads.is_limited) &&
-             wide_read_must_wait(s, c, command, parsed.args, parsed.n_args))) {
+        if (delay_command_if_needed(s, c, command, parsed.args, parsed.n_args)) {
             /* The delayed command keeps the memory that was granted for its input (input_grant.h,
              * I5). */
             c->next_command_bytes = parsed.used;
+            resp_keep_command(&c->parser, rest, parsed.used);
             return at;
         }
         at += parsed.used;
@@ -703,6 +704,7 @@ static size_t parse_and_run_commands(struct server *s, struct client *c, struct 
             session_dispatch_command(s, c, command, parsed.args, parsed.n_args);
         if (UNLIKELY(c->lookup_state == LOOKUP_RUNNING)) return at - parsed.used;
         c->lookup_state = LOOKUP_NONE;
+        if (UNLIKELY(c->large != NULL)) large_command_end(s, c);
         calls_record_command(s, &c->client_ctx, parsed.args, parsed.n_args);
         charge_command_bytes(c, parsed.used);
         if (UNLIKELY(c->client_ctx.awaits_command)) wide_read_on_start(s, c);
@@ -713,6 +715,16 @@ static size_t parse_and_run_commands(struct server *s, struct client *c, struct 
             c->client_ctx.is_backpressured = true;
     }
     return at;
+}
+
+/* Parses and starts the commands in `input`, up to the limits for one event loop iteration. Returns
+ * the number of bytes consumed. */
+static size_t parse_and_run_commands(struct server *s, struct client *c, struct bytes input)
+{
+    const size_t used = run_commands(s, c, input);
+
+    s->route->large_command = NULL; /* The command may have been prepared, and then had to wait. */
+    return used;
 }
 
 /* Returns whether the input buffer should become a reference-counted block, so that the
@@ -948,12 +960,11 @@ static bool try_start_serving_keys(struct server *s)
     return true;
 }
 
-static void resume_clients_awaiting_service(struct server *s)
+void clients_resume(struct server *s, enum command_delay delay)
 {
-    if (s->serve_keys_at.ns == 0 || !try_start_serving_keys(s)) return;
     for (struct client *c = s->client->first; c != NULL; c = c->next) {
-        if (!c->awaits_key_service) continue;
-        c->awaits_key_service = false;
+        if (c->delay != delay) continue;
+        c->delay = DELAY_NONE;
         client_schedule_parse(s, &c->client_ctx);
     }
 }
@@ -963,7 +974,7 @@ bool clients_end_iteration(struct server *s)
     const uint32_t n_dirty = s->n_dirty;
 
     client_memory_configure(s, s->client->n);
-    resume_clients_awaiting_service(s);
+    if (s->serve_keys_at.ns != 0 && try_start_serving_keys(s)) clients_resume(s, DELAY_KEY_SERVICE);
     if (UNLIKELY(s->client->any_throttled)) cross_shard_resume_throttled(s);
     if (UNLIKELY(s->client->tunnels != NULL)) admin_tunnels_deliver(s);
     clients_resume_parsing(s);

@@ -23,6 +23,7 @@
 #include "client/buffers.h"
 #include "client/fanout_pacing.h"
 #include "client/input_grant.h"
+#include "client/large_command.h"
 #include "client/wide_reads.h"
 #include "pubsub/pubsub.h"
 #include "resp/parse.h"
@@ -55,6 +56,14 @@ struct client_replconf {
     enum { SYNC_FILTER_NONE = 0, SYNC_FILTER_FUNCTIONS, SYNC_FILTER_UNKNOWN } filter;
 };
 
+/* What a client's next command waits for, until clients_resume() is called. */
+enum command_delay {
+    DELAY_NONE = 0,
+    DELAY_KEY_SERVICE, /* This server has not started to serve keys yet. */
+    DELAY_PAUSE,       /* CLIENT PAUSE is in force. */
+    DELAY_THROTTLE,    /* A write to several shards waits for memory. */
+};
+
 struct client {
     /* This must be the first member, because client_of_ctx() casts a pointer to it. */
     struct client_ctx client_ctx;
@@ -66,10 +75,9 @@ struct client {
     char lib_ver[CLIENT_NAME_MAX + 1];
     /* The server sends the pending replies and then closes the connection. */
     bool close_after_reply;
-    bool is_read_paused;     /* Reading from the socket is paused for backpressure. */
-    bool awaits_key_service; /* The next command waits until this server starts to serve keys. */
-    bool awaits_unpause;     /* The next command waits for the end of CLIENT PAUSE. */
-    bool close_asap;         /* The connection closes at the end of this event loop iteration. */
+    bool is_read_paused; /* Reading from the socket is paused for backpressure. */
+    enum command_delay delay;
+    bool close_asap; /* The connection closes at the end of this event loop iteration. */
     /* The connection exceeds maxclients, and is accepted only for administrative commands
      * (see clients.over_maxclients). */
     bool is_over_maxclients;
@@ -78,8 +86,8 @@ struct client {
     /* The size of the next command as far as it is known, if the command has not started. */
     size_t next_command_bytes;
     struct input_grant input_grant;
-    /* The next command spans shards, and has waited for memory since `throttled_at`. */
-    bool is_throttled;
+    struct large_command_progress *large; /* The next command if it is large, else NULL. */
+    /* Since when the next command, which spans shards, has waited for memory. */
     struct instant throttled_at;
     bool reply_skip_next;
     bool is_restoring; /* The client has sent CLIENT IMPORT RESTORE. */
@@ -185,7 +193,7 @@ struct clients {
      * again periodically. */
     bool any_paused_for_memory;
     struct input_grants input_grants;
-    /* Some client has `is_throttled` set. `throttle_changes` is the value of throttle.n_changes
+    /* Some client waits with DELAY_THROTTLE. `throttle_changes` is the value of throttle.n_changes
      * when those clients were last checked. */
     bool any_throttled;
     uint64_t throttle_changes;
@@ -224,6 +232,8 @@ struct client *client_find(const struct server *s, struct conn_id conn);
 /* Frees a disconnected client once no send is in progress and no list refers to the
  * client (invariant C2 in client.h). */
 void client_free_if_unused(struct server *s, struct client *c);
+/* Schedules the parsing of all clients that wait with `delay`. */
+void clients_resume(struct server *s, enum command_delay delay);
 /* Continues parsing for the clients that were resumed with client_schedule_parse(). */
 void clients_resume_parsing(struct server *s);
 /* Continues parsing for resumed clients, advances cluster-wide queries, multi-step
@@ -340,6 +350,11 @@ static inline bool database_may_need_lookup(const struct server *s, const struct
     return s->meta.databases[client_database(c)] == NULL || c->lookup_state != LOOKUP_NONE ||
            (command->flags & CF_OTHER_DATABASE) != 0;
 }
+/* Ends a task that looks up metadata for the client's next command, and stores `failure` in
+ * c->lookup_failure. Returns true, like task_fail(). */
+bool lookup_finish(struct task *t, enum error_code failure);
+/* Implements task_kind.on_timeout for such a task. */
+void lookup_on_timeout(struct server *s, struct task *t);
 /* Starts a metadata lookup and returns true if the command uses a database for which this
  * server knows no keyspace. The caller must parse the command again after the lookup. */
 bool database_lookup_if_needed(struct server *s, struct client *c, const struct command *command,

@@ -42,18 +42,15 @@ static void client_setinfo_command(struct server *s, struct client *c, const str
     const bool is_name = bytes_equal_nocase(args[2], "lib-name");
 
     if (!is_name && !bytes_equal_nocase(args[2], "lib-ver")) {
-        struct reply r = immediate_reply_begin(&c->client_ctx);
-        reply_errorf(&r, "ERR Unrecognized option '%.*s'",
-                     (int)(args[2].len < 64 ? args[2].len : 64), (const char *)args[2].at);
-        immediate_reply_end(s, &c->client_ctx);
+        client_reply_errorf(s, &c->client_ctx, "ERR Unrecognized option '%.*s'",
+                            (int)(args[2].len < 64 ? args[2].len : 64), (const char *)args[2].at);
         return;
     }
     if (!is_printable_without_spaces(args[3]) || args[3].len > CLIENT_NAME_MAX) {
-        client_reply_error(s, &c->client_ctx,
-                           is_name ? "ERR lib-name cannot contain spaces, newlines or special "
-                                     "characters, nor be longer than 64 bytes."
-                                   : "ERR lib-ver cannot contain spaces, newlines or special "
-                                     "characters, nor be longer than 64 bytes.");
+        client_reply_errorf(s, &c->client_ctx,
+                            "ERR %s cannot contain spaces, newlines or special characters, nor be "
+                            "longer than 64 bytes.",
+                            is_name ? "lib-name" : "lib-ver");
         return;
     }
     copy_name(is_name ? c->client_ctx.lib_name : c->lib_ver, args[3]);
@@ -86,7 +83,8 @@ static void append_client_line(const struct server *s, const struct client *c,
         flags[0] = 'O';
     else if (c->in_multi)
         flags[0] = 'x';
-    else if (c->client_ctx.awaits_command || c->client_ctx.awaits_all_replies || c->awaits_unpause)
+    else if (c->client_ctx.awaits_command || c->client_ctx.awaits_all_replies ||
+             c->delay == DELAY_PAUSE)
         flags[0] = 'b';
     else if (c->close_after_reply)
         flags[0] = 'c';
@@ -166,11 +164,8 @@ static bool type_is_normal(struct bytes type, bool *known)
 
 static void reply_unknown_client_type(struct server *s, struct client *c, struct bytes type)
 {
-    struct reply r = immediate_reply_begin(&c->client_ctx);
-
-    reply_errorf(&r, "ERR Unknown client type '%.*s'", (int)(type.len < 64 ? type.len : 64),
-                 (const char *)type.at);
-    immediate_reply_end(s, &c->client_ctx);
+    client_reply_errorf(s, &c->client_ctx, "ERR Unknown client type '%.*s'",
+                        (int)(type.len < 64 ? type.len : 64), (const char *)type.at);
 }
 
 static void client_list_command(struct server *s, struct client *c, const struct bytes *args,
@@ -244,11 +239,8 @@ static const char *parse_kill_option(struct kill_filter *k, struct bytes name, s
         if (!parse_i64(value, &k->age_s)) return error_by_code(ERROR_NOT_INT)->text;
         k->by_age = true;
     } else if (bytes_equal_nocase(name, "skipme")) {
-        if (bytes_equal_nocase(value, "yes"))
-            k->skip_me = true;
-        else if (bytes_equal_nocase(value, "no"))
-            k->skip_me = false;
-        else
+        k->skip_me = bytes_equal_nocase(value, "yes");
+        if (!k->skip_me && !bytes_equal_nocase(value, "no"))
             return error_by_code(ERROR_SYNTAX)->text;
     } else {
         return error_by_code(ERROR_SYNTAX)->text;
@@ -322,10 +314,7 @@ static void client_kill_command(struct server *s, struct client *c, const struct
         reply_unknown_client_type(s, c, type);
         return;
     }
-    const uint32_t n = kill_matching_clients(s, c, &k);
-    struct reply r = immediate_reply_begin(&c->client_ctx);
-    reply_int(&r, n);
-    immediate_reply_end(s, &c->client_ctx);
+    client_reply_int(s, &c->client_ctx, kill_matching_clients(s, c, &k));
 }
 
 /* ---- other subcommands ---- */
@@ -353,10 +342,9 @@ static void client_unblock_command(struct server *s, struct client *c, const str
     while (other != NULL && other->client_ctx.id != (uint64_t)id)
         other = other->next;
     const enum unblock_reason why = error ? UNBLOCK_ERROR : UNBLOCK_TIMEOUT;
-    struct reply r = immediate_reply_begin(&c->client_ctx);
-    reply_int(&r, other != NULL && (blocked_unblock_client(s, &other->client_ctx, why) ||
-                                    feed_unblock(s, &other->client_ctx, why)));
-    immediate_reply_end(s, &c->client_ctx);
+    client_reply_int(s, &c->client_ctx,
+                     other != NULL && (blocked_unblock_client(s, &other->client_ctx, why) ||
+                                       feed_unblock(s, &other->client_ctx, why)));
 }
 
 static void set_reply_mode(struct server *s, struct client *c, struct bytes mode)
@@ -387,10 +375,7 @@ static void set_on_off_flag(struct server *s, struct client *c, bool *flag, stru
 
 static void reply_client_id(struct server *s, struct client *c)
 {
-    struct reply r = immediate_reply_begin(&c->client_ctx);
-
-    reply_int(&r, (int64_t)c->client_ctx.id);
-    immediate_reply_end(s, &c->client_ctx);
+    client_reply_int(s, &c->client_ctx, (int64_t)c->client_ctx.id);
 }
 
 static void reply_client_name(struct server *s, struct client *c)

@@ -53,9 +53,5 @@ void cross_shard_resume_throttled(struct server *s)
     if (s->client->throttle_changes == s->route->throttle.n_changes) return;
     s->client->throttle_changes = s->route->throttle.n_changes;
     s->client->any_throttled = false;
-    for (struct client *c = s->client->first; c != NULL; c = c->next) {
-        if (!c->is_throttled) continue;
-        c->is_throttled = false;
-        client_schedule_parse(s, &c->client_ctx);
-    }
+    clients_resume(s, DELAY_THROTTLE);
 }

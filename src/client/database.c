@@ -86,7 +86,7 @@ struct database_lookup {
     uint32_t databases_to_create;
 };
 
-static bool finish_database_lookup(struct task *t, enum error_code failure)
+bool lookup_finish(struct task *t, enum error_code failure)
 {
     struct client *c = client_of_ctx(t->reply->client_ctx);
 
@@ -128,7 +128,7 @@ static bool database_lookup_step(struct server *s, struct task *t)
     struct database_lookup *l = (struct database_lookup *)(void *)t;
     const enum error_code failure = lookup_error_of(&t->last_result);
 
-    if (failure != ERROR_NONE) return finish_database_lookup(t, failure);
+    if (failure != ERROR_NONE) return lookup_finish(t, failure);
     if (t->n_requests % 2 == 0) {
         task_submit_request(s, t, meta_position_request(s));
         return false;
@@ -136,20 +136,20 @@ static bool database_lookup_step(struct server *s, struct task *t)
     t->deadline = t->last_result.deadline;
     if (reconcile_meta_applied_index(s).v < t->last_result.seen.index.v || !s->meta.has_cluster)
         return false;
-    if (databases_are_unsupported(s)) return finish_database_lookup(t, ERROR_DB_VERSION);
+    if (databases_are_unsupported(s)) return lookup_finish(t, ERROR_DB_VERSION);
     for (uint32_t n = 0; n < N_DATABASES; n++) {
         if ((l->databases_to_create & 1u << n) == 0 || s->meta.databases[n] != NULL) continue;
         l->databases_to_create &= ~(1u << n);
         task_submit_request(s, t, new_create_keyspace_request(s, n));
         return false;
     }
-    return finish_database_lookup(t, ERROR_NONE);
+    return lookup_finish(t, ERROR_NONE);
 }
 
-static void on_database_lookup_timeout(struct server *s, struct task *t)
+void lookup_on_timeout(struct server *s, struct task *t)
 {
     (void)s;
-    (void)finish_database_lookup(t, ERROR_NOLEADER);
+    (void)lookup_finish(t, ERROR_NOLEADER);
 }
 
 /* ---- commands ---- */
@@ -181,7 +181,7 @@ bool database_lookup_if_needed(struct server *s, struct client *c, const struct 
 {
     static const struct task_kind kind = {.size = sizeof(struct database_lookup),
                                           .step = database_lookup_step,
-                                          .on_timeout = on_database_lookup_timeout};
+                                          .on_timeout = lookup_on_timeout};
 
     if (c->lookup_state == LOOKUP_DONE || !s->meta.has_cluster) return false;
     if (!c->client_ctx.authenticated || !command_arity_ok(command, n_args)) return false;

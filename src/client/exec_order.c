@@ -24,13 +24,10 @@ enum round_stage { STAGE_BEFORE = 0, STAGE_BATCH, STAGE_AFTER, STAGE_BARRIER, N_
 struct bytes *exec_command_decode_args(const struct exec_command *e, struct buf *scratch,
                                        uint32_t *n_args)
 {
-    struct forward f = {.commands = cursor_of(e->encoded)};
+    struct cursor in = cursor_of(e->encoded);
 
-    *n_args = forward_peek_n_args(&f);
-    scratch->len = 0;
-    struct bytes *args = (void *)buf_extend(scratch, *n_args * sizeof *args);
-    forward_next_command(&f, args);
-    return args;
+    *n_args = command_decode_next(&in, scratch).n_args;
+    return (void *)scratch->at;
 }
 
 bool exec_command_sets_tracking(const struct command *command)

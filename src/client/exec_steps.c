@@ -506,20 +506,15 @@ static void finish_exec(struct server *s, struct client *c)
 
 static void index_queued_commands(struct server *s, struct exec_steps *x, uint32_t n)
 {
-    struct forward f = {.commands = cursor_of(buf_bytes(&x->queue))};
-    const struct command *container;
+    struct cursor in = cursor_of(buf_bytes(&x->queue));
 
     x->order.n = n;
     x->order.commands = mem_alloc_zeroed(s->mem, n * sizeof *x->order.commands);
     x->order.sorted = mem_alloc(s->mem, n * sizeof *x->order.sorted);
     for (uint32_t i = 0; i < n; i++) {
-        const uint8_t *begin = f.commands.at;
-        const uint32_t n_args = forward_peek_n_args(&f);
-        x->args.len = 0;
-        struct bytes *args = (void *)buf_extend(&x->args, n_args * sizeof *args);
-        forward_next_command(&f, args);
-        x->order.commands[i].command = command_find(args, n_args, &container);
-        x->order.commands[i].encoded = (struct bytes){begin, (size_t)(f.commands.at - begin)};
+        const uint8_t *begin = in.at;
+        x->order.commands[i].command = command_decode_next(&in, &x->args).command;
+        x->order.commands[i].encoded = (struct bytes){begin, (size_t)(in.at - begin)};
     }
 }
 

@@ -6,55 +6,27 @@
 #include "controller/controller.h"
 #include "controller/meta_position.h"
 
-/* ---- the lookup, which is a task with an empty reply ---- */
-
-struct feed_lookup {
-    struct task task;
-    /* The key to look up: if this key exists, the name is not a feed. Empty if the name cannot be
-     * an ordinary key. */
-    struct buf key;
-};
-
-/* Ends the lookup. ERROR_NONE means that the key exists, and ERROR_FEED_UNKNOWN that the
- * metadata is up to date and there is no such key. */
-static bool finish_feed_lookup(struct task *t, enum error_code result)
-{
-    struct client *c = client_of_ctx(t->reply->client_ctx);
-
-    c->lookup_state = LOOKUP_DONE;
-    c->lookup_failure = result;
-    return true;
-}
-
-static struct request *new_exists_request(struct server *s, struct group_id group, struct bytes key)
-{
-    struct request *r = request_new(s, FORWARD_COMMANDS, group, 2);
-    const struct bytes args[] = {BYTES_OF("EXISTS"), key};
-
-    forward_encode(&r->body,
-                   &(struct forward){.kind = FORWARD_COMMANDS, .resp_version = 2, .n_commands = 1});
-    forward_put_command(&r->body, args, 2);
-    r->reads_only = true;
-    r->read = READ_LINEARIZABLE;
-    return r;
-}
+/* ---- the lookup, which is a task with an empty reply ----
+ *
+ * The task's argument is the key to look up. If that key exists, the name is not a feed. The key is
+ * empty if the name cannot be an ordinary key. The result ERROR_NONE means that the key exists, and
+ * ERROR_FEED_UNKNOWN that the metadata is up to date and there is no such key. */
 
 static bool feed_lookup_step(struct server *s, struct task *t)
 {
-    const struct bytes key = buf_bytes(&((struct feed_lookup *)(void *)t)->key);
+    const struct bytes key = t->args[0];
     int64_t found;
 
-    if (t->last_result.outcome != ERROR_NONE) return finish_feed_lookup(t, ERROR_NOLEADER);
+    if (t->last_result.outcome != ERROR_NONE) return lookup_finish(t, ERROR_NOLEADER);
     if (t->n_requests == 0) {
         task_submit_request(s, t, meta_position_request(s));
         return false;
     }
     if (t->n_requests == 2) {
-        if (!reply_read_int(t->last_result.bytes, &found))
-            return finish_feed_lookup(t, ERROR_NOLEADER);
-        return finish_feed_lookup(t, found > 0 ? ERROR_NONE : ERROR_FEED_UNKNOWN);
+        if (!reply_read_int(t->last_result.bytes, &found)) return lookup_finish(t, ERROR_NOLEADER);
+        return lookup_finish(t, found > 0 ? ERROR_NONE : ERROR_FEED_UNKNOWN);
     }
-    if (t->last_result.seen.index.v == 0) return finish_feed_lookup(t, ERROR_NOLEADER);
+    if (t->last_result.seen.index.v == 0) return lookup_finish(t, ERROR_NOLEADER);
     t->deadline = t->last_result.deadline;
     if (reconcile_meta_applied_index(s).v < t->last_result.seen.index.v || !s->meta.has_cluster)
         return false;
@@ -62,35 +34,23 @@ static bool feed_lookup_step(struct server *s, struct task *t)
                                          ? NULL
                                          : meta_shard_for_key(&s->meta,
                                                               t->reply->client_ctx->database, key);
-    if (shard == NULL) return finish_feed_lookup(t, ERROR_FEED_UNKNOWN);
-    task_submit_request(s, t, new_exists_request(s, shard->group, key));
+    if (shard == NULL) return lookup_finish(t, ERROR_FEED_UNKNOWN);
+    const struct bytes args[] = {BYTES_OF("EXISTS"), key};
+    struct request *r = request_new_command(s, shard->group, (struct forward){0}, args, 2);
+    r->reads_only = true;
+    task_submit_request(s, t, r);
     return false;
-}
-
-static void on_feed_lookup_timeout(struct server *s, struct task *t)
-{
-    (void)s;
-    (void)finish_feed_lookup(t, ERROR_NOLEADER);
-}
-
-static void feed_lookup_cleanup(struct server *s, struct task *t)
-{
-    (void)s;
-    buf_free(&((struct feed_lookup *)(void *)t)->key);
 }
 
 static enum feed_access start_feed_lookup(struct server *s, struct client *c, struct bytes key)
 {
-    static const struct task_kind kind = {.size = sizeof(struct feed_lookup),
-                                          .step = feed_lookup_step,
-                                          .on_timeout = on_feed_lookup_timeout,
-                                          .cleanup = feed_lookup_cleanup};
-    struct feed_lookup *l = task_new(s, &c->client_ctx, &kind);
+    static const struct task_kind kind = {
+        .size = sizeof(struct task), .step = feed_lookup_step, .on_timeout = lookup_on_timeout};
+    struct task *t = task_new(s, &c->client_ctx, &kind);
 
-    l->key = buf_new(s->mem);
-    buf_put(&l->key, key.at, key.len);
+    task_keep_args(t, &key, 1);
     c->lookup_state = LOOKUP_RUNNING;
-    task_start_deferred(s, &l->task);
+    task_start_deferred(s, t);
     return FEED_ACCESS_LOOKING_UP;
 }
 

@@ -13,6 +13,7 @@ core_sources += files(
     'fanout_pacing.c',
     'feed_access.c',
     'input_grant.c',
+    'large_command.c',
     'multi.c',
     'observe.c',
     'pause.c',

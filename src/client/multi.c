@@ -2,8 +2,6 @@
 #include "client/multi.h"
 /* This file queues the commands of MULTI and submits them at EXEC. See multi.h. */
 
-#include <stdio.h>
-
 #include "data/keys/database.h"
 #include "route/authorize.h"
 #include "route/reshard/cutover.h"
@@ -136,7 +134,7 @@ enum error_code multi_append_to_queue(struct server *s, struct client *c,
     } else {
         c->n_unrouted++;
     }
-    forward_put_command(&c->multi_queue, args, n_args);
+    large_command_put(s, &c->multi_queue, args, n_args);
     c->n_queued++;
     if (command->id == COMMAND_SELECT) apply_queued_select(c, args[1]);
     c->queue_writes |= (command->flags & CF_WRITE) != 0;
@@ -147,24 +145,17 @@ enum error_code multi_append_to_queue(struct server *s, struct client *c,
     return ERROR_NONE;
 }
 
-static void refuse_in_multi(struct server *s, struct client *c, const struct command *command)
-{
-    char text[160];
-
-    snprintf(text, sizeof text,
-             "ERR '%s' can't be part of a transaction; send it before MULTI or after EXEC",
-             command->name);
-    client_reply_error(s, &c->client_ctx,
-                       command->id == COMMAND_SHUTDOWN /* Same error text as Redis. */
-                           ? "ERR Command not allowed inside a transaction"
-                           : text);
-}
-
 void multi_queue_command(struct server *s, struct client *c, const struct command *command,
                          const struct bytes *args, uint32_t n_args)
 {
     if (command->flags & CF_NOMULTI) {
-        refuse_in_multi(s, c, command);
+        if (command->id == COMMAND_SHUTDOWN) /* Same error text as Redis. */
+            client_reply_error(s, &c->client_ctx, "ERR Command not allowed inside a transaction");
+        else
+            client_reply_errorf(
+                s, &c->client_ctx,
+                "ERR '%s' can't be part of a transaction; send it before MULTI or after EXEC",
+                command->name);
         return;
     }
     const char *why = multi_check_size(s, c, args, n_args, command);
@@ -196,16 +187,8 @@ void multi_command(struct server *s, struct client *c)
     client_reply_simple(s, &c->client_ctx, "OK");
 }
 
-static enum policy_read read_policy_of_group(const struct server *s, struct group_id group)
-{
-    const struct meta_shard *shard = meta_shard(&s->meta, group);
-    const struct meta_keyspace *k = shard == NULL ? NULL : meta_keyspace(&s->meta, shard->keyspace);
-    return k == NULL ? READ_LINEARIZABLE : k->policy.read;
-}
-
 static void submit_single_shard_exec(struct server *s, struct client *c)
 {
-    struct request *r = request_new(s, FORWARD_EXEC, c->client_ctx.multi_group, c->client_ctx.resp);
     const struct forward f = {
         .kind = FORWARD_EXEC,
         .resp_version = c->client_ctx.resp,
@@ -218,16 +201,15 @@ static void submit_single_shard_exec(struct server *s, struct client *c)
         .n_watches = c->client_ctx.n_watches,
         .n_commands = c->n_queued,
     };
+    struct request *r = request_new(s, c->client_ctx.multi_group, &f);
 
-    forward_encode(&r->body, &f);
-    buf_put(&r->body, c->watches.at, c->watches.len);
-    buf_put(&r->body, c->multi_queue.at, c->multi_queue.len);
+    request_append(s, r, &c->watches);
+    request_append(s, r, &c->multi_queue);
     r->origin = FROM_CLIENT;
     r->client = c->client_ctx.conn;
     r->writes = c->queue_writes;
     r->reads_only = !c->queue_writes;
     r->may_use_script_sha = true;
-    r->read = read_policy_of_group(s, c->client_ctx.multi_group);
     r->routed_meta_version = c->queue_meta_version;
     r->database = c->client_ctx.database;
     if (c->client_ctx.n_watches > 0)
@@ -262,6 +244,23 @@ static void record_cross_shard_usage(struct server *s, const struct txn_plan *p)
     }
 }
 
+/* Builds the plan and starts the transaction, or replies with an error. Takes ownership of `p`. */
+static void start_cross_shard(struct server *s, struct client *c, struct txn_plan *p,
+                              bool is_allowed)
+{
+    const enum error_code error = is_allowed ? txn_plan_build(p, &c->client_ctx) : ERROR_CROSSSLOT;
+    char text[ERROR_FORMAT_MAX];
+
+    if (p->is_exec) multi_reset(c);
+    if (error == ERROR_NONE) {
+        record_cross_shard_usage(s, p);
+        txn_coordinate(s, &c->client_ctx, p);
+        return;
+    }
+    client_reply_error(s, &c->client_ctx, txn_error_text(p, error, text));
+    txn_plan_free(p);
+}
+
 static void submit_cross_shard_exec(struct server *s, struct client *c)
 {
     struct txn_plan *p = txn_plan_new(s, &c->client_ctx, true);
@@ -274,38 +273,16 @@ static void submit_cross_shard_exec(struct server *s, struct client *c)
     p->watch_meta_version = c->queue_meta_version;
     c->watches = buf_new(s->mem);
     c->multi_queue = buf_new(s->mem);
-    const enum error_code error = may_span_shards(s, c) ? txn_plan_build(p, &c->client_ctx)
-                                                        : ERROR_CROSSSLOT;
-    multi_reset(c);
-    if (error == ERROR_NONE) {
-        record_cross_shard_usage(s, p);
-        txn_coordinate(s, &c->client_ctx, p);
-        return;
-    }
-    char text[ERROR_FORMAT_MAX];
-    client_reply_error(s, &c->client_ctx, txn_error_text(p, error, text));
-    txn_plan_free(p);
+    start_cross_shard(s, c, p, may_span_shards(s, c));
 }
 
 void multi_run_cross_shard_command(struct server *s, struct client *c, const struct bytes *args,
                                    uint32_t n_args)
 {
-    if (!txn_cross_shard_is_allowed(s)) {
-        client_reply_error_code(s, &c->client_ctx, ERROR_CROSSSLOT);
-        return;
-    }
     struct txn_plan *p = txn_plan_new(s, &c->client_ctx, false);
-    forward_put_command(&p->commands, args, n_args);
+    large_command_put(s, &p->commands, args, n_args);
     p->n_commands = 1;
-    const enum error_code error = txn_plan_build(p, &c->client_ctx);
-    if (error == ERROR_NONE) {
-        record_cross_shard_usage(s, p);
-        txn_coordinate(s, &c->client_ctx, p);
-        return;
-    }
-    char text[ERROR_FORMAT_MAX];
-    client_reply_error(s, &c->client_ctx, txn_error_text(p, error, text));
-    txn_plan_free(p);
+    start_cross_shard(s, c, p, txn_cross_shard_is_allowed(s));
 }
 
 static bool watches_other_database(const struct client *c)

@@ -32,16 +32,14 @@ static void monitor_and_track(struct server *s, struct client_ctx *c, const stru
 
 static void observe_multi_queue(struct server *s, struct client *c)
 {
-    struct forward f = {.commands = cursor_of(buf_bytes(&c->multi_queue))};
-    const struct command *container;
+    struct cursor in = cursor_of(buf_bytes(&c->multi_queue));
+    struct buf scratch = buf_new(s->mem);
 
-    for (uint32_t i = 0; i < c->n_queued; i++) {
-        const uint32_t n = forward_peek_n_args(&f);
-        struct bytes *args = mem_alloc(s->mem, n * sizeof *args);
-        forward_next_command(&f, args);
-        monitor_and_track(s, &c->client_ctx, command_find(args, n, &container), args, n);
-        mem_free(s->mem, args, n * sizeof *args);
+    while (cursor_remaining(&in) > 0) {
+        const struct parsed_command call = command_decode_next(&in, &scratch);
+        monitor_and_track(s, &c->client_ctx, call.command, call.args, call.n_args);
     }
+    buf_free(&scratch);
 }
 
 void observe_command_before_run(struct server *s, struct client *c, const struct command *command,

@@ -70,11 +70,7 @@ void client_pause_end(struct server *s)
 {
     s->client->pause = PAUSE_NONE;
     s->client->pause_until.ns = 0;
-    for (struct client *c = s->client->first; c != NULL; c = c->next) {
-        if (!c->awaits_unpause) continue;
-        c->awaits_unpause = false;
-        client_schedule_parse(s, &c->client_ctx);
-    }
+    clients_resume(s, DELAY_PAUSE);
 }
 
 void client_pause_on_iteration(struct server *s)
@@ -109,7 +105,7 @@ static bool has_running_command(const struct client *c)
 static void reply_to_client_pause(struct server *s, struct task *t)
 {
     (void)s;
-    reply_ok(&(struct reply){&t->reply->bytes, t->resp});
+    reply_ok(TASK_REPLY(t));
 }
 
 static bool await_running_commands_step(struct server *s, struct task *t)

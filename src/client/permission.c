@@ -66,6 +66,7 @@ void permission_on_user_change(struct server *s, struct client *c)
 {
     struct client_ctx *ctx = &c->client_ctx;
 
+    if (c->large != NULL) c->large->acl = (struct acl_progress){0};
     if (!ctx->authenticated && receives_pushed_data(s, ctx))
         client_close_async(s, c, "its login is no longer valid");
     feed_recheck_permissions(s, ctx);

@@ -20,7 +20,7 @@ static inline bool permission_is_denied(const struct server *s, const struct cli
     struct acl_denial denial;
 
     return UNLIKELY(c->client_ctx.is_restricted) && command != NULL &&
-           command_arity_ok(command, n_args) &&
+           command_arity_ok(command, n_args) && !(c->large != NULL && c->large->acl.is_permitted) &&
            !(c->client_ctx.is_importing &&
              (command->id == COMMAND_MULTI || command->id == COMMAND_EXEC)) &&
            !users_check_permission(s, c->client_ctx.user, command, args, n_args, &denial);

@@ -50,11 +50,9 @@ static bool refuse_file_of_keys(struct server *s, struct client *c)
                                                      .from = &s->meta.keyspaces[i]->policy,
                                                      .region = s->config.region},
                                       &a);
-    if (!is_admitted) {
-        struct reply r = immediate_reply_begin(&c->client_ctx);
-        reply_errorf(&r, "%s %.*s", a.code, (int)a.refusal.len, (const char *)a.refusal.at);
-        immediate_reply_end(s, &c->client_ctx);
-    }
+    if (!is_admitted)
+        client_reply_errorf(s, &c->client_ctx, "%s %.*s", a.code, (int)a.refusal.len,
+                            (const char *)a.refusal.at);
     admission_free(&a);
     return !is_admitted;
 }
@@ -109,10 +107,8 @@ void bgsave_command(struct server *s, struct client *c, const struct bytes *args
 
 void lastsave_command(struct server *s, struct client *c)
 {
-    struct reply r = immediate_reply_begin(&c->client_ctx);
-
-    reply_int(&r, s->config.rdb != NULL ? s->config.rdb->last_save_s(s->config.host_ctx) : 0);
-    immediate_reply_end(s, &c->client_ctx);
+    client_reply_int(s, &c->client_ctx,
+                     s->config.rdb != NULL ? s->config.rdb->last_save_s(s->config.host_ctx) : 0);
 }
 
 /* ---- SYNC ---- */
@@ -141,7 +137,7 @@ static bool fail_sync(struct server *s, struct sync_task *sync, const char *erro
     struct task *t = &sync->task;
 
     if (sync->has_begun) client_close_async(s, client_of_ctx(t->reply->client_ctx), why);
-    reply_error(&(struct reply){&t->reply->bytes, t->resp}, error);
+    reply_error(TASK_REPLY(t), error);
     return true;
 }
 

@@ -5,7 +5,6 @@
  *
  * A command whose result affects later commands (WATCH, WAIT, KEYSPACE and others) holds
  * the client: no further command is parsed until the command has finished. */
-#include <stdio.h>
 
 #include "admin/backup.h"
 #include "admin/eviction.h"
@@ -26,13 +25,12 @@
 #include "route/publish.h"
 #include "route/reshard/source_positions.h"
 
-static void reply_wrong_arity(struct server *s, struct client *c, const struct command *command)
-{
-    char text[128];
-
-    snprintf(text, sizeof text, error_by_code(ERROR_ARITY)->text, command->name);
-    client_reply_error(s, &c->client_ctx, text);
-}
+#define NOT_FOR_SUBSCRIBERS                                                                        \
+    "ERR Can't execute '%s': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are "    \
+    "allowed in this context"
+#define NOT_WITH_REQUEST_ID                                                                        \
+    "ERR CLIENT REQUEST applies only to commands on keys and to transactions; '%s' was not "       \
+    "executed"
 
 void session_reset(struct server *s, struct client *c)
 {
@@ -117,18 +115,6 @@ static void pubsub_command(struct server *s, struct client_ctx *c, pubsub_query_
 static bool is_resp2_subscriber(const struct client *c)
 {
     return c->client_ctx.subscriptions != NULL && c->client_ctx.resp == 2;
-}
-
-static void refuse_in_subscribed_mode(struct server *s, struct client *c,
-                                      const struct command *command)
-{
-    char text[192];
-
-    snprintf(text, sizeof text,
-             "ERR Can't execute '%s': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / "
-             "QUIT / RESET are allowed in this context",
-             command->name);
-    client_reply_error(s, &c->client_ctx, text);
 }
 
 static void reply_subscriber_pong(struct server *s, struct client *c, struct bytes text)
@@ -285,17 +271,6 @@ static bool cannot_use_request_id(const struct command *command)
     return (command->flags & (CF_WRITE | CF_ADMIN)) != 0 && (command->flags & CF_SHARD) == 0;
 }
 
-static void refuse_request_id(struct server *s, struct client *c, const struct command *command)
-{
-    char text[192];
-
-    snprintf(text, sizeof text,
-             "ERR CLIENT REQUEST applies only to commands on keys and to transactions; "
-             "'%s' was not executed",
-             command->name);
-    client_reply_error(s, &c->client_ctx, text);
-}
-
 /* The parser lets an import exceed VALUE_MAX, which is only for the effects of MIRROR WRITE. */
 static bool has_oversized_argument(const struct command *command, const struct bytes *args,
                                    uint32_t n_args)
@@ -346,17 +321,17 @@ void session_dispatch_command(struct server *s, struct client *c, const struct c
         observe_command_before_run(s, c, command, args, n_args);
     calls_start_timer(s, command, n_args);
     if (UNLIKELY(!command_arity_ok(command, n_args)))
-        reply_wrong_arity(s, c, command);
+        client_reply_errorf(s, &c->client_ctx, error_by_code(ERROR_ARITY)->text, command->name);
     else if (UNLIKELY(!c->client_ctx.authenticated) && !(command->flags & CF_NOAUTH))
         client_reply_error_code(s, &c->client_ctx, ERROR_NOAUTH);
     else if (UNLIKELY(c->client_ctx.is_importing) && has_oversized_argument(command, args, n_args))
         client_reply_error_code(s, &c->client_ctx, ERROR_STRING_LONG);
     else if (UNLIKELY(is_resp2_subscriber(c)) &&
              !(command->flags & (CF_SUBSCRIPTION | CF_SUBSCRIBER_OK)))
-        refuse_in_subscribed_mode(s, c, command);
+        client_reply_errorf(s, &c->client_ctx, NOT_FOR_SUBSCRIBERS, command->name);
     else if (UNLIKELY(c->client_ctx.request_id_len > 0) && !c->in_multi &&
              cannot_use_request_id(command))
-        refuse_request_id(s, c, command);
+        client_reply_errorf(s, &c->client_ctx, NOT_WITH_REQUEST_ID, command->name);
     else if (UNLIKELY(feed != FEED_ACCESS_NONE))
         feed_access_execute(s, c, feed, command, args, n_args);
     else if (UNLIKELY(may_need_lookup) && database_reply_if_missing(s, c, command, args, n_args))

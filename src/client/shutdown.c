@@ -40,8 +40,7 @@ static bool options_are_valid(uint32_t options)
 static bool shutdown_step(struct server *s, struct task *t)
 {
     if (s->client->stop_cause != STOP_NONE) return false;
-    reply_error(&(struct reply){&t->reply->bytes, t->resp},
-                "ERR Errors trying to SHUTDOWN. Check logs.");
+    reply_error(TASK_REPLY(t), "ERR Errors trying to SHUTDOWN. Check logs.");
     return true;
 }
 

@@ -69,16 +69,14 @@ static const char *check_tracking_mode(const struct tracker *t, const struct tra
     if (!bcast && o->prefixes.len > o->new_prefixes_offset)
         return "ERR PREFIX option requires BCAST mode to be enabled";
     if (((before ^ o->flags) & TRACKING_BCAST) != 0)
-        return "ERR You can't switch BCAST mode on/off before disabling tracking for "
-               "this "
+        return "ERR You can't switch BCAST mode on/off before disabling tracking for this "
                "client, and then re-enabling it with a different mode.";
     if (bcast && (o->flags & OPTIN_OR_OPTOUT) != 0)
         return "ERR OPTIN and OPTOUT are not compatible with BCAST";
     if ((o->flags & OPTIN_OR_OPTOUT) == OPTIN_OR_OPTOUT)
         return "ERR You can't specify both OPTIN mode and OPTOUT mode";
     if (((before | o->flags) & OPTIN_OR_OPTOUT) == OPTIN_OR_OPTOUT)
-        return "ERR You can't switch OPTIN/OPTOUT mode before disabling tracking for "
-               "this "
+        return "ERR You can't switch OPTIN/OPTOUT mode before disabling tracking for this "
                "client, and then re-enabling it with a different mode.";
     return NULL;
 }
@@ -97,13 +95,11 @@ static bool refuse_if_prefix_overlaps(struct client_ctx *c, struct bytes prefix,
     while (get_blob(&others, &other)) {
         if (memcmp(prefix.at, other.at, prefix.len < other.len ? prefix.len : other.len) != 0)
             continue;
-        struct reply r = immediate_reply_begin(c);
-        reply_errorf(&r,
-                     "ERR Prefix '%.*s' overlaps with %s prefix '%.*s'. Prefixes for a "
-                     "single client must not overlap.",
-                     quoted_prefix_len(prefix), (const char *)prefix.at, which,
-                     quoted_prefix_len(other), (const char *)other.at);
-        immediate_reply_end(c->server, c);
+        client_reply_errorf(c->server, c,
+                            "ERR Prefix '%.*s' overlaps with %s prefix '%.*s'. Prefixes for a "
+                            "single client must not overlap.",
+                            quoted_prefix_len(prefix), (const char *)prefix.at, which,
+                            quoted_prefix_len(other), (const char *)other.at);
         return true;
     }
     return false;
@@ -185,10 +181,7 @@ void client_caching_command(struct server *s, struct client_ctx *c, struct bytes
 
 void client_getredir_command(struct server *s, struct client_ctx *c)
 {
-    struct reply r = immediate_reply_begin(c);
-
-    reply_int(&r, tracking_redirect(c->tracker));
-    immediate_reply_end(s, c);
+    client_reply_int(s, c, tracking_redirect(c->tracker));
 }
 
 static void reply_tracking_flags(struct reply *r, const struct tracker *t)

@@ -21,9 +21,6 @@ enum { COMMAND_BYTES_MAX = 2 * META_USERS_BYTES_MAX };
 
 struct user_command {
     struct task task;
-    struct bytes *args; /* Point into `args_buf`. */
-    uint32_t n_args;
-    struct buf args_buf;
     struct propagation propagation;
 };
 
@@ -41,21 +38,22 @@ static bool has_plaintext_password(struct bytes rule)
 static struct request *new_request_with_hashes(struct server *s, const struct user_command *u)
 {
     enum { HASH_RULE_BYTES = 1 + 2 * ACL_HASH_BYTES };
-    struct bytes *args = mem_alloc(s->mem, u->n_args * sizeof *args);
+    struct bytes *args = mem_alloc(s->mem, u->task.n_args * sizeof *args);
     struct buf hashes = buf_new(s->mem);
 
     /* The buffer must not move, because the arguments point into it. */
-    buf_reserve(&hashes, (size_t)u->n_args * HASH_RULE_BYTES + 1);
-    for (uint32_t i = 0; i < u->n_args; i++) {
-        const struct bytes rule = args[i] = u->args[i];
-        if (i < 3 || !is_subcommand(u->args, "setuser") || !has_plaintext_password(rule)) continue;
+    buf_reserve(&hashes, (size_t)u->task.n_args * HASH_RULE_BYTES + 1);
+    for (uint32_t i = 0; i < u->task.n_args; i++) {
+        const struct bytes rule = args[i] = u->task.args[i];
+        if (i < 3 || !is_subcommand(u->task.args, "setuser") || !has_plaintext_password(rule))
+            continue;
         args[i] = (struct bytes){hashes.at + hashes.len, HASH_RULE_BYTES};
         meta_users_put_hash_rule(&hashes, rule.at[0] == '>' ? '#' : '!',
                                  (struct bytes){rule.at + 1, rule.len - 1});
     }
-    struct request *r = request_new_for_meta_leader(s, u->task.resp, args, u->n_args);
+    struct request *r = request_new_for_meta_leader(s, u->task.resp, args, u->task.n_args);
     buf_free(&hashes);
-    mem_free(s->mem, args, u->n_args * sizeof *args);
+    mem_free(s->mem, args, u->task.n_args * sizeof *args);
     return r;
 }
 
@@ -65,7 +63,7 @@ static bool validate_user_command(struct server *s, struct user_command *u)
     struct buf effects = buf_new(s->mem), *out = &u->task.reply->bytes;
 
     meta_eval_acl_command(&s->meta, buf_bytes(&s->users->committed), s->config.password.len > 0,
-                          u->args, u->n_args, &(struct meta_change){&effects},
+                          u->task.args, u->task.n_args, &(struct meta_change){&effects},
                           &(struct reply){out, u->task.resp});
     buf_free(&effects);
     if (out->at[0] == '-') return false;
@@ -83,8 +81,8 @@ static bool continue_after_meta_position(struct server *s, struct user_command *
     if (reconcile_meta_applied_index(s).v < t->last_result.seen.index.v ||
         s->controller->needs_meta_rebuild)
         return false;
-    if (is_subcommand(u->args, "dump")) {
-        reply_bulk(&(struct reply){&t->reply->bytes, t->resp}, buf_bytes(&s->users->committed));
+    if (is_subcommand(u->task.args, "dump")) {
+        reply_bulk(TASK_REPLY(t), buf_bytes(&s->users->committed));
         return true;
     }
     if (!validate_user_command(s, u)) return true;
@@ -125,7 +123,7 @@ static void on_user_command_timeout(struct server *s, struct task *t)
     if (t->n_requests == 1)
         (void)task_fail(t, ERROR_NOQUORUM);
     else
-        reply_error(&(struct reply){&t->reply->bytes, t->resp},
+        reply_error(TASK_REPLY(t),
                     "UNCERTAIN the change is saved, but not every reachable server "
                     "enforces it yet; ACL LIST shows the users of the server that you query");
 }
@@ -137,8 +135,6 @@ static void user_command_cleanup(struct server *s, struct task *t)
 
     if (c != NULL) c->login.changes_users = false;
     propagation_cancel(s, &u->propagation);
-    buf_free(&u->args_buf);
-    mem_free(s->mem, u->args, u->n_args * sizeof *u->args);
 }
 
 static bool changes_passwords(struct bytes rule)
@@ -184,14 +180,7 @@ static void start_user_command(struct server *s, struct client *c, const struct 
         return;
     }
     struct user_command *u = task_new(s, &c->client_ctx, &kind);
-    u->n_args = n_args;
-    u->args = mem_alloc(s->mem, n_args * sizeof *args);
-    u->args_buf = buf_new(s->mem);
-    buf_reserve(&u->args_buf, bytes);
-    for (uint32_t i = 0; i < n_args; i++) {
-        u->args[i] = (struct bytes){u->args_buf.at + u->args_buf.len, args[i].len};
-        buf_put(&u->args_buf, args[i].at, args[i].len);
-    }
+    task_keep_args(&u->task, args, n_args);
     c->login.changes_users = true;
     task_submit_request(s, &u->task, meta_position_request(s));
     task_start(s, &u->task);

@@ -89,14 +89,12 @@ static void submit_wait_to_leader(struct server *s, struct wait_task *w,
     const struct forward f = {
         .kind = FORWARD_WAIT, .resp_version = 2, .n_watches = 1, .n_commands = 1};
     const struct forward_watch watch = {.last_change = at->last_write.index};
-    struct request *r = request_new(s, FORWARD_WAIT, at->group, 2);
-    forward_encode(&r->body, &f);
+    struct request *r = request_new(s, at->group, &f);
     forward_put_watch(&r->body, &watch);
     forward_put_command(&r->body, args, 3);
     r->position = at->last_write;
     r->reads_only = true;
     r->timeout.ignores_outage = true;
-    r->read = READ_LINEARIZABLE;
     r->deadline.ns += (uint64_t)ms * NS_PER_MS;
     if (w->timeout_at.ns != 0 && end_ns < r->deadline.ns) r->deadline.ns = end_ns;
     w->awaits_result = true;

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* This file implements WATCH. WATCH queries the shard of each key for the log position of the key's
- * last change. The connection keeps these positions for the next EXEC. */
+ * last change. The connection keeps these positions for the next EXEC. A WATCH of many keys works
+ * like several smaller ones, each in an event loop iteration of its own. */
 #include "client/multi.h"
 
 static bool is_watch_error_reply(struct bytes reply)
@@ -13,7 +14,9 @@ static bool is_watch_error_reply(struct bytes reply)
 
 struct watch_task {
     struct task task;
-    /* The watched keys by shard. The task sends one request to each shard. */
+    struct buf command;      /* The WATCH, encoded by forward_put_command(). */
+    struct cursor next_keys; /* The keys in `command` that have not been in a plan yet. */
+    /* The current batch of keys, by shard. The task sends one request to each shard. */
     struct txn_plan *plan;
     uint32_t n_requested; /* The number of the plan's shards that have been sent a request. */
 };
@@ -48,14 +51,11 @@ static void store_watched_keys(struct client *c, const struct task_result *last,
 static void submit_watch_request(struct server *s, struct watch_task *w,
                                  const struct plan_part *part)
 {
-    struct request *r = request_new(s, FORWARD_WATCH, part->group, 2);
     const struct forward f = {
         .kind = FORWARD_WATCH, .resp_version = 2, .n_watches = part->n_watches};
-
-    forward_encode(&r->body, &f);
+    struct request *r = request_new(s, part->group, &f);
     buf_put(&r->body, part->watches.at, part->watches.len);
     r->reads_only = true;
-    r->read = READ_LINEARIZABLE;
     r->position = part->position;
     r->routed_meta_version = w->plan->meta_version;
     task_submit_request(s, &w->task, r);
@@ -97,17 +97,34 @@ static enum error_code replan_remaining_keys(struct server *s, const struct clie
     return error != ERROR_NONE ? error : set_required_positions(s, c, w->plan);
 }
 
+/* Replaces the plan with one for the next batch of keys. */
+static enum error_code plan_next_keys(struct server *s, const struct client *c,
+                                      struct watch_task *w)
+{
+    struct forward_watch key = {0};
+
+    if (w->plan != NULL) txn_plan_free(w->plan);
+    w->plan = txn_plan_new(s, &c->client_ctx, false);
+    w->n_requested = 0;
+    for (uint32_t n = request_args_per_step(s) / 4 + 1; n > 0 && get_blob(&w->next_keys, &key.key);
+         n--)
+        if (txn_plan_add_watch(w->plan, &key) != ERROR_NONE) return w->plan->failure;
+    return set_required_positions(s, c, w->plan);
+}
+
 static bool watch_step(struct server *s, struct task *t)
 {
     struct watch_task *w = (struct watch_task *)(void *)t;
     struct client *c = client_of_ctx(t->reply->client_ctx);
     struct reply reply = {&t->reply->bytes, t->resp};
+    enum error_code error = ERROR_NONE;
 
-    if (t->last_result.outcome == ERROR_CLOSED &&
-        w->plan->meta_version < s->meta.version_keyspaces) {
-        const enum error_code error = replan_remaining_keys(s, c, w);
-        if (error != ERROR_NONE) return task_fail(t, error);
-    }
+    if (w->n_requested == 0)
+        error = plan_next_keys(s, c, w);
+    else if (t->last_result.outcome == ERROR_CLOSED &&
+             w->plan->meta_version < s->meta.version_keyspaces)
+        error = replan_remaining_keys(s, c, w);
+    if (error != ERROR_NONE) return task_fail(t, error);
     if (w->n_requested > 0) {
         const struct plan_part *part = &w->plan->parts[w->n_requested - 1];
         if (t->last_result.outcome != ERROR_NONE || is_watch_error_reply(t->last_result.bytes))
@@ -121,30 +138,26 @@ static bool watch_step(struct server *s, struct task *t)
         submit_watch_request(s, w, &w->plan->parts[w->n_requested++]);
         return false;
     }
+    if (cursor_remaining(&w->next_keys) > 0) {
+        w->n_requested = 0;
+        task_schedule_wakeup(s, s->now);
+        return false;
+    }
     reply_ok(&reply);
     return true;
 }
 
 static void watch_task_cleanup(struct server *s, struct task *t)
 {
+    struct watch_task *w = (struct watch_task *)(void *)t;
+
     (void)s;
-    txn_plan_free(((struct watch_task *)(void *)t)->plan);
+    txn_plan_free(w->plan);
+    buf_free(&w->command);
 }
 
 static const struct task_kind watch_task_kind = {
     .size = sizeof(struct watch_task), .step = watch_step, .cleanup = watch_task_cleanup};
-
-static enum error_code plan_watched_keys(const struct server *s, const struct client *c,
-                                         struct txn_plan *p, const struct bytes *args,
-                                         uint32_t n_args)
-{
-    for (uint32_t i = 1; i < n_args; i++) {
-        const struct forward_watch w = {.key = args[i]};
-        const enum error_code error = txn_plan_add_watch(p, &w);
-        if (error != ERROR_NONE) return error;
-    }
-    return set_required_positions(s, c, p);
-}
 
 void watch_command(struct server *s, struct client *c, const struct command *command,
                    const struct bytes *args, uint32_t n_args)
@@ -162,14 +175,11 @@ void watch_command(struct server *s, struct client *c, const struct command *com
         client_reply_error(s, &c->client_ctx, why);
         return;
     }
-    struct txn_plan *p = txn_plan_new(s, &c->client_ctx, false);
-    const enum error_code error = plan_watched_keys(s, c, p, args, n_args);
-    if (error != ERROR_NONE) {
-        txn_plan_free(p);
-        client_reply_error_code(s, &c->client_ctx, error);
-        return;
-    }
     struct watch_task *w = task_new(s, &c->client_ctx, &watch_task_kind);
-    w->plan = p;
+    struct bytes name;
+    w->command = buf_new(s->mem);
+    large_command_put(s, &w->command, args, n_args);
+    w->next_keys = cursor_of(buf_bytes(&w->command));
+    check(forward_get_n_args(&w->next_keys, &n_args) && get_blob(&w->next_keys, &name));
     task_start(s, &w->task);
 }

@@ -145,11 +145,8 @@ static void request_leader_transfer(struct server *s, struct failover_task *f,
 
     store_u32le(to, f->to.v);
     const struct bytes args[] = {BYTES_OF("LEAD"), {to, sizeof to}};
-    const struct forward head = {
-        .kind = FORWARD_TRANSFER_LEADER, .resp_version = 2, .n_commands = 1};
-    struct request *r = request_new(s, FORWARD_TRANSFER_LEADER, shard->group, 2);
-    forward_encode(&r->body, &head);
-    forward_put_command(&r->body, args, 2);
+    const struct forward head = {.kind = FORWARD_TRANSFER_LEADER};
+    struct request *r = request_new_command(s, shard->group, head, args, 2);
     /* A leadership transfer to a specific server is idempotent, so the request may be
      * retried like a read. A transfer to any server (f->to is 0) is not. */
     r->reads_only = f->to.v != 0;

@@ -60,30 +60,19 @@ static struct request *new_fence_request(struct server *s, const struct meta_key
     const struct meta_shard *shard = meta_shard_for_key(&s->meta, database, args[2]);
 
     if (shard == NULL) return NULL;
-    struct request *r = request_new(s, FORWARD_COMMANDS, shard->group, 2);
-    forward_encode(&r->body, &(struct forward){.kind = FORWARD_COMMANDS,
-                                               .resp_version = 2,
-                                               .is_import = true,
-                                               .database = database,
-                                               .adoption_round = cutover_adoption_round(&s->meta),
-                                               .n_commands = 1});
-    forward_put_command(&r->body, args, 3);
-    return r;
+    const struct forward header = {.is_import = true,
+                                   .database = database,
+                                   .adoption_round = cutover_adoption_round(&s->meta)};
+    return request_new_command(s, shard->group, header, args, 3);
 }
 
 static struct request *new_mirror_status_request(struct server *s, struct group_id group)
 {
     /* The shard ignores the keyspace argument. */
     const struct bytes args[] = {BYTES_OF("MIRROR"), BYTES_OF("STATUS"), BYTES_OF("")};
-    struct request *r = request_new(s, FORWARD_COMMANDS, group, 2);
-
-    forward_encode(&r->body, &(struct forward){.kind = FORWARD_COMMANDS,
-                                               .resp_version = 2,
-                                               .adoption_round = cutover_adoption_round(&s->meta),
-                                               .n_commands = 1});
-    forward_put_command(&r->body, args, 3);
+    const struct forward header = {.adoption_round = cutover_adoption_round(&s->meta)};
+    struct request *r = request_new_command(s, group, header, args, 3);
     r->reads_only = r->replica_read.needs_leader = true;
-    r->read = READ_LINEARIZABLE;
     return r;
 }
 

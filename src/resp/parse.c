@@ -78,8 +78,11 @@ static void add_arg(struct resp_parser *p, size_t offset, size_t len)
 
 static void arg_offsets_to_pointers(struct resp_parser *p, const uint8_t *at)
 {
-    for (uint32_t i = 0; i < p->n_args; i++)
-        p->args[i].at = at + (uintptr_t)p->args[i].at;
+    const uintptr_t base = p->args_base;
+
+    p->args_base = 0;
+    for (uint32_t i = 0; base != (uintptr_t)at && i < p->n_args; i++)
+        p->args[i].at = at + ((uintptr_t)p->args[i].at - base);
 }
 
 static void begin_command(struct resp_parser *p)
@@ -268,6 +271,14 @@ static size_t parse_short_command(struct resp_parser *p, const struct resp_limit
     if (used > limits->bulk_max || used > limits->inline_max) return 0;
     p->n_args = n;
     return used;
+}
+
+void resp_keep_command(struct resp_parser *p, struct bytes in, size_t used)
+{
+    if (in.at[0] != '*') return; /* An inline command is short. */
+    p->args_base = (uintptr_t)in.at;
+    p->parsed_bytes = used;
+    p->args_left = 0;
 }
 
 /* ---- skipping a command ---- */
@@ -459,7 +470,7 @@ size_t resp_peek_command(struct bytes in, struct resp_peeked *out)
     uint32_t n = 0;
     const uint8_t *at = parse_short_length_line(in.at, end, '*', &n);
 
-    if (at == NULL || n < 2) return 0;
+    if (at == NULL || n < 2 || n > ARGS_CAP_RETAINED) return 0;
     for (uint32_t i = 0; i < n; i++) {
         struct bytes argument;
 

@@ -50,6 +50,8 @@ struct resp_parser {
      * complete, each `at` is an offset, because the input buffer may move. */
     struct bytes *args;
     uint32_t n_args, args_cap;
+    /* After resp_keep_command(): the address of the input that `args` points into. Otherwise 0. */
+    uintptr_t args_base;
     bool is_skipping; /* The rest of the current command is being discarded. */
     struct buf line;  /* Storage for the unquoted arguments of an inline command. */
     char error[48];   /* Storage for an error text that quotes a byte of the input. */
@@ -74,7 +76,7 @@ struct resp_peeked {
 /* Extracts a few arguments of the command at the start of `in`, so that the caller can
  * prefetch data before the command is parsed. Returns the command's size in bytes.
  * Returns 0 if the command is incomplete or malformed, has no key, or is not a RESP array with
- * short length lines. */
+ * few arguments and short length lines. */
 size_t resp_peek_command(struct bytes in, struct resp_peeked *out);
 
 /* Returns the name of the incomplete command at the start of `in`, or empty bytes if the
@@ -84,6 +86,10 @@ struct bytes resp_partial_command_name(const struct resp_parser *p, struct bytes
  * the number of input bytes to drop. resp_parse() then consumes the rest of the command without
  * buffering it, and returns RESP_EMPTY for those bytes. */
 size_t resp_skip_command(struct resp_parser *p);
+
+/* Reports that the caller leaves the command that was just parsed from `in` in its input. The next
+ * call of resp_parse() then returns that command without parsing it again. */
+void resp_keep_command(struct resp_parser *p, struct bytes in, size_t used);
 
 /* Initializes a parser that allocates from `mem`. */
 void resp_parser_init(struct resp_parser *p, struct mem *mem);

@@ -93,18 +93,19 @@ bool authorize_feed_read(struct server *s, const struct client_ctx *c,
     return false;
 }
 
-bool authorize_encoded_commands(struct server *s, const struct client_ctx *c, struct forward f,
+bool authorize_encoded_commands(struct server *s, const struct client_ctx *c,
+                                enum acl_log_context context, struct cursor commands,
                                 struct reply *reply)
 {
-    const enum acl_log_context context = f.kind == FORWARD_EXEC ? ACL_LOG_MULTI : ACL_LOG_TOPLEVEL;
-    struct buf why = buf_new(s->mem);
-    struct decoded_request d;
-    bool permitted = request_decode(s, f, &d);
+    struct buf why = buf_new(s->mem), scratch = buf_new(s->mem);
+    bool permitted = true;
 
-    for (uint32_t i = 0; permitted && i < d.n_commands; i++)
-        permitted = authorize_command(s, c, context, d.commands[i], d.args[i], d.n_args[i], &why);
+    while (permitted && cursor_remaining(&commands) > 0) {
+        const struct parsed_command call = command_decode_next(&commands, &scratch);
+        permitted = authorize_command(s, c, context, call.command, call.args, call.n_args, &why);
+    }
     if (!permitted) reply_errorf(reply, "NOPERM %.*s", (int)why.len, (const char *)why.at);
-    decoded_request_free(s, &d);
+    buf_free(&scratch);
     buf_free(&why);
     return permitted;
 }
@@ -113,26 +114,17 @@ bool authorize_encoded_commands(struct server *s, const struct client_ctx *c, st
 
 /* Replaces the copy of the ACL rules in the request with the current rules of the client's user. */
 static void refresh_request_permissions(struct server *s, const struct client_ctx *c,
-                                        struct request *r, struct forward f)
+                                        struct request *r)
 {
+    const struct decoded_request *d = request_decode(r);
+    struct forward f = d->header;
     struct buf body = buf_new(s->mem);
-    struct decoded_request d;
-    bool needs_permissions = false;
 
-    const bool is_valid = request_decode(s, f, &d);
-    for (uint32_t i = 0; is_valid && i < d.n_commands; i++)
-        needs_permissions |= command_needs_caller_permissions(d.commands[i]);
-    decoded_request_free(s, &d);
-    if (!needs_permissions) return;
+    if ((d->command_flags & (CF_SCRIPT | CF_KEY_PATTERNS | CF_FANOUT)) == 0) return;
     f.caller = caller_encode_permissions(s, c);
     forward_encode(&body, &f);
     forward_put_watches_and_commands(&body, &f);
-    if (r->body_block != NULL)
-        block_unref(r->body_block);
-    else
-        buf_free(&r->body);
-    r->body_block = NULL;
-    r->body = body;
+    request_replace_body(r, body);
 }
 
 /* Checks one request after the client's ACL user has changed. The result means the same as that of
@@ -141,16 +133,15 @@ static bool authorize_request(struct server *s, const struct client_ctx *c, stru
 {
     const bool is_waiting = r->state == REQUEST_WAITING;
     struct buf error = buf_new(s->mem);
-    struct forward f;
 
     if (!is_waiting && !(r->state == REQUEST_SENT && r->wait.has_lock_wait)) return true;
-    check(forward_decode(buf_bytes(&r->body), &f));
-    const bool permitted = authorize_encoded_commands(s, c, f, &(struct reply){&error, r->resp});
-    const struct forward_reply denied = {.status = FORWARD_DONE, .bytes = buf_bytes(&error)};
+    const bool permitted = authorize_encoded_commands(
+        s, c, r->kind == FORWARD_EXEC ? ACL_LOG_MULTI : ACL_LOG_TOPLEVEL,
+        request_decode(r)->header.commands, &(struct reply){&error, r->resp});
     if (is_waiting && permitted)
-        refresh_request_permissions(s, c, r, f);
+        refresh_request_permissions(s, c, r);
     else if (is_waiting)
-        request_finish(s, r, &denied, ERROR_NONE);
+        request_finish_with_bytes(s, r, buf_bytes(&error));
     buf_free(&error);
     return permitted || is_waiting;
 }

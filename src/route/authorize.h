@@ -33,7 +33,8 @@ MUST_USE bool authorize_feed_read(struct server *s, const struct client_ctx *c,
 /* Checks encoded commands with authorize_command(). If one is denied, writes a NOPERM error
  * to `reply` and returns false. */
 MUST_USE bool authorize_encoded_commands(struct server *s, const struct client_ctx *c,
-                                         struct forward f, struct reply *reply);
+                                         enum acl_log_context context, struct cursor commands,
+                                         struct reply *reply);
 /* Checks the client's unfinished requests after its ACL user has changed. Each waiting request
  * either fails or continues under the new rules. Returns false if the connection must be closed,
  * which is the only way to end a LOCK ACQUIRE that waits on another server and is no longer

@@ -14,7 +14,7 @@ struct client_position *client_find_position(const struct client_ctx *c, struct 
     return NULL;
 }
 
-static struct client_position *find_or_add_position(struct client_ctx *c, struct group_id group)
+struct client_position *client_ensure_position(struct client_ctx *c, struct group_id group)
 {
     struct mem *mem = c->server->mem;
     struct client_position *p = client_find_position(c, group);
@@ -84,10 +84,10 @@ void client_record_position(struct client_ctx *c, struct group_id group,
         /* A MODE multi replica without writes of its own has no position yet. An empty entry makes
          * SESSION TOKEN create one. */
         if (client_find_position(c, group) == NULL && has_positions_per_replica(c, group))
-            (void)find_or_add_position(c, group);
+            (void)client_ensure_position(c, group);
         return;
     }
-    struct client_position *p = find_or_add_position(c, group);
+    struct client_position *p = client_ensure_position(c, group);
     const bool is_other_term = seen->term.v != p->seen.term.v;
     if (UNLIKELY(is_other_term) && is_paxos_shard(c, group)) {
         /* In MODE paxos only writes have a log position, and positions in different hash
@@ -101,21 +101,6 @@ void client_record_position(struct client_ctx *c, struct group_id group,
         p->seen = *seen;
     if (wrote && replaces_last_write(seen, &p->last_write)) p->last_write = *seen;
     if (wrote) on_write_acknowledged(c);
-}
-
-void client_record_lost_in_source(struct client_ctx *c, struct group_id group)
-{
-    find_or_add_position(c, group)->lost_in_source = true;
-}
-
-void client_record_source_confirmed(struct client_ctx *c, struct group_id group)
-{
-    find_or_add_position(c, group)->is_source_confirmed = true;
-}
-
-void client_record_adoption_confirmed(struct client_ctx *c, struct group_id group, uint64_t round)
-{
-    find_or_add_position(c, group)->confirmed_adoption = round;
 }
 
 void client_record_uncertain_write(struct client_ctx *c)
@@ -166,7 +151,7 @@ bool client_is_in_session(const struct client_ctx *c, struct group_id group)
 void client_clear_lost_position(struct client_ctx *c, struct group_id group)
 {
     if (has_positions_per_replica(c, group) && !client_is_in_session(c, group))
-        find_or_add_position(c, group)->seen = (struct shard_position){0};
+        client_ensure_position(c, group)->seen = (struct shard_position){0};
 }
 
 /* Returns the log position that the connection has seen in a MODE multi shard, given the

@@ -27,9 +27,9 @@
  * shards that it has not emptied yet. The other commands start again.
  *
  * A flush continues if its client disconnects. The other commands stop. */
-#include <stdio.h>
 
 #include "base/hash.h"
+#include "base/minmax.h"
 #include "base/mutation.h"
 #include "base/text.h"
 #include "meta/pattern.h"
@@ -77,10 +77,6 @@ struct fanout {
     enum fanout_kind kind;
     uint8_t database; /* The client's database. */
     bool is_import;   /* The client has sent CLIENT IMPORT ON. */
-    /* Holds a copy of the command's arguments. `args` points into this buffer. */
-    struct buf args_buf;
-    struct bytes *args;
-    uint32_t n_args;
     struct fanout_shard *shards;
     /* meta.version and cutover_adoption_round() at the time when `shards` was filled. */
     uint64_t meta_version, adoption_round;
@@ -107,30 +103,8 @@ static void fanout_free(struct server *s, struct task *t)
 {
     struct fanout *f = fanout_of_task(t);
 
-    buf_free(&f->args_buf);
     buf_free(&f->keys);
-    mem_free(s->mem, f->args, f->n_args * sizeof *f->args);
     mem_free(s->mem, f->shards, f->n_shards * sizeof *f->shards);
-}
-
-static void copy_args(struct server *s, struct fanout *f, const struct bytes *args, uint32_t n_args)
-{
-    size_t total = 0;
-
-    for (uint32_t i = 0; i < n_args; i++)
-        total += args[i].len;
-    buf_reserve(&f->args_buf, total);
-    f->args = mem_alloc(s->mem, n_args * sizeof *f->args);
-    f->n_args = n_args;
-    for (uint32_t i = 0; i < n_args; i++) {
-        f->args[i] = (struct bytes){f->args_buf.at + f->args_buf.len, args[i].len};
-        buf_put(&f->args_buf, args[i].at, args[i].len);
-    }
-}
-
-static struct reply fanout_reply_writer(struct fanout *f)
-{
-    return (struct reply){&f->task.reply->bytes, f->task.resp};
 }
 
 /* ---- choosing the shards ---- */
@@ -229,18 +203,13 @@ static void submit_to_current_shard(struct server *s, struct fanout *f, const st
     /* The entries of LOCK LIST and MIRROR STATUS go to the client unchanged, so they need
      * the client's RESP version. Other replies are parsed here as RESP2. */
     const uint8_t resp = f->kind == FANOUT_LOCK_LIST || f->kind == FANOUT_MIRROR ? f->task.resp : 2;
-    struct request *r = request_new(s, FORWARD_COMMANDS, shard->group, resp);
-    struct forward head = {.kind = FORWARD_COMMANDS,
-                           .resp_version = resp,
-                           .is_import = f->is_import,
-                           .adoption_round = f->adoption_round,
-                           .n_commands = 1};
+    struct forward head = {
+        .resp_version = resp, .is_import = f->is_import, .adoption_round = f->adoption_round};
 
     if (f->kind != FANOUT_FLUSH && f->kind != FANOUT_DBSIZE)
         head.caller = caller_encode_key_permissions(s, f->task.reply->client_ctx,
                                                     command_by_id(f->command), NULL);
-    forward_encode(&r->body, &head);
-    forward_put_command(&r->body, args, n_args);
+    struct request *r = request_new_command(s, shard->group, head, args, n_args);
     r->writes = (command_by_id(f->command)->flags & CF_WRITE) != 0;
     r->reads_only = !r->writes;
     r->replica_read.needs_leader = f->kind == FANOUT_LOCK_LIST || f->kind == FANOUT_MIRROR ||
@@ -253,73 +222,42 @@ static void submit_to_current_shard(struct server *s, struct fanout *f, const st
     task_submit_request(s, &f->task, r);
 }
 
-/* Sends a SCAN to the shard being visited, starting at position f->scan_position in the key
- * order. COUNT is the largest that a shard processes in one call. */
-static void submit_internal_scan(struct server *s, struct fanout *f, struct bytes pattern)
+/* Sends the next request to the shard being visited. The request starts at f->scan_position in the
+ * key order. Returns false, which a step returns to continue the task. */
+static bool submit_next_shard_request(struct server *s, struct fanout *f)
 {
-    char position[I64_TEXT_MAX];
-    const struct bytes args[6] = {
-        BYTES_OF("SCAN"),
-        {(const uint8_t *)position, format_i64(position, (int64_t)f->scan_position)},
-        BYTES_OF("MATCH"),
-        pattern,
-        BYTES_OF("COUNT"),
-        BYTES_OF("4096"),
-    };
-    submit_to_current_shard(s, f, args, 6);
-}
+    char text[I64_TEXT_MAX];
+    const struct bytes position = {(const uint8_t *)text,
+                                   format_i64(text, (int64_t)f->scan_position)};
 
-static void submit_client_scan(struct server *s, struct fanout *f)
-{
-    char position[I64_TEXT_MAX];
-    const struct bytes cursor = f->args[1];
-
-    f->args[1] = (struct bytes){(const uint8_t *)position,
-                                format_i64(position, (int64_t)f->scan_position)};
-    submit_to_current_shard(s, f, f->args, f->n_args);
-    f->args[1] = cursor;
-}
-
-static void submit_flush(struct server *s, struct fanout *f)
-{
-    char position[I64_TEXT_MAX];
-    const struct bytes args[2] = {
-        BYTES_OF("FLUSHALL"),
-        {(const uint8_t *)position, format_i64(position, (int64_t)f->scan_position)},
-    };
-    submit_to_current_shard(s, f, args, f->scan_position == 0 ? 1 : 2);
-}
-
-static void submit_lock_list(struct server *s, struct fanout *f)
-{
-    char position[I64_TEXT_MAX];
-    const struct bytes args[3] = {
-        BYTES_OF("LOCK"),
-        BYTES_OF("LIST"),
-        {(const uint8_t *)position, format_i64(position, (int64_t)f->scan_position)},
-    };
-    submit_to_current_shard(s, f, args, 3);
-}
-
-static void submit_next_shard_request(struct server *s, struct fanout *f)
-{
-    static const struct bytes dbsize = {(const uint8_t *)"DBSIZE", 6};
-    static const struct bytes randomkey = {(const uint8_t *)"RANDOMKEY", 9};
-
-    switch (f->kind) {
-    case FANOUT_SCAN: submit_client_scan(s, f); return;
-    case FANOUT_KEYS: submit_internal_scan(s, f, f->args[1]); return;
-    case FANOUT_LOCK_LIST: submit_lock_list(s, f); return;
-    case FANOUT_DBSIZE:
-    case FANOUT_RANDOMKEY:
-        if (f->is_scanning)
-            submit_internal_scan(s, f, BYTES_OF("*"));
-        else
-            submit_to_current_shard(s, f, f->kind == FANOUT_DBSIZE ? &dbsize : &randomkey, 1);
-        return;
-    case FANOUT_FLUSH: submit_flush(s, f); return;
-    case FANOUT_MIRROR: submit_to_current_shard(s, f, f->args, f->n_args); return;
+    if (f->kind == FANOUT_KEYS || f->is_scanning) {
+        /* COUNT is the largest that a shard processes in one call. */
+        const struct bytes args[] = {
+            BYTES_OF("SCAN"),  position,
+            BYTES_OF("MATCH"), f->is_scanning ? BYTES_OF("*") : f->task.args[1],
+            BYTES_OF("COUNT"), BYTES_OF("4096")};
+        submit_to_current_shard(s, f, args, 6);
+    } else if (f->kind == FANOUT_SCAN) {
+        const struct bytes cursor = f->task.args[1];
+        f->task.args[1] = position;
+        submit_to_current_shard(s, f, f->task.args, f->task.n_args);
+        f->task.args[1] = cursor;
+    } else if (f->kind == FANOUT_LOCK_LIST) {
+        submit_to_current_shard(s, f,
+                                (struct bytes[]){BYTES_OF("LOCK"), BYTES_OF("LIST"), position}, 3);
+    } else if (f->kind == FANOUT_FLUSH) {
+        submit_to_current_shard(s, f, (struct bytes[]){BYTES_OF("FLUSHALL"), position},
+                                f->scan_position == 0 ? 1 : 2);
+    } else {
+        submit_to_current_shard(s, f, f->task.args, f->task.n_args);
     }
+    return false;
+}
+
+static bool continue_at(struct server *s, struct fanout *f, uint64_t position)
+{
+    f->scan_position = position;
+    return submit_next_shard_request(s, f);
 }
 
 /* ---- parsing a shard's reply ---- */
@@ -378,22 +316,22 @@ static bool trim_scan_to_slot_range(const struct fanout *f, struct shard_scan_re
 static bool visit_next_shard(struct server *s, struct fanout *f)
 {
     f->shard_index++;
-    f->scan_position = scan_position_of_slot(f->shards[f->shard_index].slots.first);
-    submit_next_shard_request(s, f);
-    return false;
+    return continue_at(s, f, scan_position_of_slot(f->shards[f->shard_index].slots.first));
+}
+
+/* Replies with the array of the collected keys. Returns true, which ends the task. */
+static bool reply_with_keys(struct fanout *f)
+{
+    reply_array(TASK_REPLY(&f->task), f->n_keys);
+    buf_put(&f->task.reply->bytes, f->keys.at, f->keys.len);
+    return true;
 }
 
 static bool write_scan_reply(struct fanout *f, uint64_t cursor)
 {
-    struct reply r = fanout_reply_writer(f);
-    char text[24];
-
-    snprintf(text, sizeof text, "%llu", (unsigned long long)cursor);
-    reply_array(&r, 2);
-    reply_bulk_str(&r, text);
-    reply_array(&r, f->n_keys);
-    buf_put(r.out, f->keys.at, f->keys.len);
-    return true;
+    reply_array(TASK_REPLY(&f->task), 2);
+    reply_bulk_int(TASK_REPLY(&f->task), (int64_t)cursor);
+    return reply_with_keys(f);
 }
 
 static uint64_t encode_scan_cursor(uint32_t ordinal, uint64_t position)
@@ -422,26 +360,14 @@ static bool continue_scan(struct server *s, struct fanout *f,
 static bool continue_key_listing(struct server *s, struct fanout *f,
                                  const struct shard_scan_result *result)
 {
-    struct reply r = fanout_reply_writer(f);
-
-    if (f->keys.len > KEYS_BYTES_MAX) {
-        reply_error(
-            &r, error_by_code(f->kind == FANOUT_KEYS ? ERROR_KEYS_LONG : ERROR_LOCKS_LONG)->text);
-        return true;
-    }
+    if (f->keys.len > KEYS_BYTES_MAX)
+        return task_fail(&f->task, f->kind == FANOUT_KEYS ? ERROR_KEYS_LONG : ERROR_LOCKS_LONG);
     if (f->keys.len > REPLY_UNCHECKED_BYTES && !mem_has_space(s->mem, f->keys.len))
         /* Fail if there is no memory for the second copy of the keys that the reply
          * needs. */
         return task_fail(&f->task, ERROR_REPLY_MEMORY);
-    if (!result->is_finished) {
-        f->scan_position = result->next_position;
-        submit_next_shard_request(s, f);
-        return false;
-    }
-    if (f->shard_index + 1 < f->n_shards) return visit_next_shard(s, f);
-    reply_array(&r, f->n_keys);
-    buf_put(r.out, f->keys.at, f->keys.len);
-    return true;
+    if (!result->is_finished) return continue_at(s, f, result->next_position);
+    return f->shard_index + 1 < f->n_shards ? visit_next_shard(s, f) : reply_with_keys(f);
 }
 
 static bool handle_shard_scan_reply(struct server *s, struct fanout *f)
@@ -509,36 +435,26 @@ static bool parse_dbsize_reply(struct server *s, struct fanout *f)
 
 static bool continue_dbsize(struct server *s, struct fanout *f)
 {
-    struct reply r = fanout_reply_writer(f);
-
     if (!parse_dbsize_reply(s, f)) return task_fail(&f->task, ERROR_NOLEADER);
-    if (f->is_scanning) {
-        submit_next_shard_request(s, f);
-        return false;
-    }
+    if (f->is_scanning) return submit_next_shard_request(s, f);
     if (f->shard_index + 1 < f->n_shards) return visit_next_shard(s, f);
-    reply_int(&r, (int64_t)f->n_keys);
+    reply_int(TASK_REPLY(&f->task), (int64_t)f->n_keys);
     return true;
 }
 
 static bool continue_mirror_command(struct server *s, struct fanout *f)
 {
-    struct reply r = fanout_reply_writer(f);
-
     if (f->command != COMMAND_MIRROR_STATUS) return continue_dbsize(s, f);
     buf_put(&f->keys, f->task.last_result.bytes.at, f->task.last_result.bytes.len);
-    if (f->shard_index + 1 < f->n_shards) return visit_next_shard(s, f);
-    reply_array(&r, f->n_shards);
-    buf_put(r.out, f->keys.at, f->keys.len);
-    return true;
+    f->n_keys++;
+    return f->shard_index + 1 < f->n_shards ? visit_next_shard(s, f) : reply_with_keys(f);
 }
 
 static bool scan_all_shards_for_key(struct server *s, struct fanout *f)
 {
     f->is_scanning = f->scans_all_shards = true;
     f->scan_position = f->shard_index = 0;
-    submit_next_shard_request(s, f);
-    return false;
+    return submit_next_shard_request(s, f);
 }
 
 /* Starts a scan at a random position of the current shard, which has given up its own search. */
@@ -548,17 +464,15 @@ static bool scan_shard_for_key(struct server *s, struct fanout *f)
 
     if (shard == NULL) return scan_all_shards_for_key(s, f);
     f->is_scanning = true;
-    f->scan_position = scan_position_of_slot(shard->slot_first) +
-                       prng_below(&s->prng,
-                                  scan_position_of_slot(1u + shard->slot_last - shard->slot_first));
-    submit_next_shard_request(s, f);
-    return false;
+    return continue_at(
+        s, f,
+        scan_position_of_slot(shard->slot_first) +
+            prng_below(&s->prng, scan_position_of_slot(1u + shard->slot_last - shard->slot_first)));
 }
 
 /* Continues the scan with which RANDOMKEY looks for a key. */
 static bool continue_randomkey_scan(struct server *s, struct fanout *f)
 {
-    struct reply r = fanout_reply_writer(f);
     struct shard_scan_result result;
     struct bytes key = {NULL, 0};
 
@@ -568,38 +482,31 @@ static bool continue_randomkey_scan(struct server *s, struct fanout *f)
         struct cursor in = cursor_of(result.keys);
         for (uint64_t left = prng_below(&s->prng, result.n_keys) + 1; left > 0; left--)
             if (!reply_read_bulk(&in, &key)) return task_fail(&f->task, ERROR_NOLEADER);
-        reply_bulk(&r, key);
+        reply_bulk(TASK_REPLY(&f->task), key);
         return true;
     }
-    if (!result.is_finished) {
-        f->scan_position = result.next_position;
-        submit_next_shard_request(s, f);
-        return false;
-    }
+    if (!result.is_finished) return continue_at(s, f, result.next_position);
     if (f->shard_index + 1 < f->n_shards) return visit_next_shard(s, f);
     if (!f->scans_all_shards) return scan_all_shards_for_key(s, f);
-    reply_null(&r);
+    reply_null(TASK_REPLY(&f->task));
     return true;
 }
 
 static bool continue_randomkey(struct server *s, struct fanout *f)
 {
-    struct reply r = fanout_reply_writer(f);
-
     if (f->is_scanning) return continue_randomkey_scan(s, f);
     if (bytes_equal(f->task.last_result.bytes, BYTES_OF(":0\r\n"))) return scan_shard_for_key(s, f);
     if (!bytes_equal(f->task.last_result.bytes, BYTES_OF("$-1\r\n")))
         return task_reply_with_last_result(&f->task);
     if (f->task.n_requests < f->n_shards) {
         f->shard_index = (f->first_shard_index + f->task.n_requests) % f->n_shards;
-        submit_next_shard_request(s, f);
-        return false;
+        return submit_next_shard_request(s, f);
     }
     /* Below META_FEATURE_RANDOMKEY_SCAN, a shard also replies null if its sample has no key that
      * the user may access. */
     if (!client_may_see_all_keys(f->task.reply->client_ctx, COMMAND_RANDOMKEY))
         return scan_all_shards_for_key(s, f);
-    reply_null(&r);
+    reply_null(TASK_REPLY(&f->task));
     return true;
 }
 
@@ -644,14 +551,14 @@ static enum error_code parse_scan_options(struct fanout *f, struct bytes *glob)
     int64_t count = 10;
 
     *glob = BYTES_OF("*");
-    for (uint32_t i = 2; i < f->n_args; i += 2) {
-        if (i + 1 == f->n_args) return ERROR_SYNTAX;
-        if (bytes_equal_nocase(f->args[i], "count")) {
-            if (!parse_i64(f->args[i + 1], &count)) return ERROR_NOT_INT;
+    for (uint32_t i = 2; i < f->task.n_args; i += 2) {
+        if (i + 1 == f->task.n_args) return ERROR_SYNTAX;
+        if (bytes_equal_nocase(f->task.args[i], "count")) {
+            if (!parse_i64(f->task.args[i + 1], &count)) return ERROR_NOT_INT;
             if (count < 1) return ERROR_SYNTAX;
-        } else if (bytes_equal_nocase(f->args[i], "match")) {
-            *glob = f->args[i + 1];
-        } else if (!bytes_equal_nocase(f->args[i], "type")) {
+        } else if (bytes_equal_nocase(f->task.args[i], "match")) {
+            *glob = f->task.args[i + 1];
+        } else if (!bytes_equal_nocase(f->task.args[i], "type")) {
             return ERROR_SYNTAX;
         }
     }
@@ -667,7 +574,7 @@ static bool prepare_scan(struct server *s, struct fanout *f)
     uint64_t cursor;
     struct bytes glob;
 
-    if (!parse_scan_cursor(f->args[1], &cursor)) return task_fail(&f->task, ERROR_CURSOR);
+    if (!parse_scan_cursor(f->task.args[1], &cursor)) return task_fail(&f->task, ERROR_CURSOR);
     const uint32_t ordinal = (uint32_t)(cursor >> CURSOR_POSITION_BITS);
     const uint64_t mask = (UINT64_C(1) << CURSOR_POSITION_BITS) - 1;
     const enum error_code invalid = parse_scan_options(f, &glob);
@@ -683,14 +590,10 @@ static bool prepare_scan(struct server *s, struct fanout *f)
 
 static bool prepare_keys_command(struct server *s, struct fanout *f)
 {
-    struct reply r = fanout_reply_writer(f);
-
     list_shards_to_visit(s, f, 0, NULL);
     if (f->n_shards == 0) return task_fail(&f->task, ERROR_NOLEADER);
-    filter_shards_by_pattern(s, f, f->args[1]);
-    if (f->n_shards > 0) return false;
-    reply_array(&r, 0);
-    return true;
+    filter_shards_by_pattern(s, f, f->task.args[1]);
+    return f->n_shards == 0 && reply_with_keys(f);
 }
 
 /* Prepares FLUSHALL, FLUSHDB or KEYSPACE FLUSH name, each with an optional ASYNC or SYNC.
@@ -704,11 +607,13 @@ static bool prepare_flush(struct server *s, struct fanout *f)
     const uint32_t n = named ? 3 : 1;
     const struct meta_keyspace *only = NULL;
 
-    if (f->n_args > n + 1 || (f->n_args == n + 1 && !bytes_equal_nocase(f->args[n], "async") &&
-                              !bytes_equal_nocase(f->args[n], "sync")))
+    if (f->task.n_args > n + 1 ||
+        (f->task.n_args == n + 1 && !bytes_equal_nocase(f->task.args[n], "async") &&
+         !bytes_equal_nocase(f->task.args[n], "sync")))
         return task_fail(&f->task, ERROR_SYNTAX);
     if (f->command != COMMAND_FLUSHALL) {
-        only = named ? meta_keyspace_by_name(&s->meta, f->args[2]) : s->meta.databases[f->database];
+        only = named ? meta_keyspace_by_name(&s->meta, f->task.args[2])
+                     : s->meta.databases[f->database];
         if (only == NULL || only->state != KEYSPACE_ACTIVE)
             return task_fail(&f->task, named ? ERROR_NOKEYSPACE : ERROR_NOLEADER);
     }
@@ -731,7 +636,7 @@ static bool is_leaderless_mirror_command(const struct fanout *f, const struct me
 /* Prepares MIRROR WRITTEN, MIRROR RESET or MIRROR STATUS. */
 static bool prepare_mirror_command(struct server *s, struct fanout *f)
 {
-    const struct meta_keyspace *only = meta_keyspace_by_name(&s->meta, f->args[2]);
+    const struct meta_keyspace *only = meta_keyspace_by_name(&s->meta, f->task.args[2]);
 
     if (s->meta.cluster.feature_level < META_FEATURE_MIRROR)
         return task_fail(&f->task, ERROR_IMPORT_VERSION);
@@ -750,36 +655,29 @@ static bool prepare_lock_list(struct server *s, struct fanout *f)
 {
     const struct meta_keyspace *only = NULL;
 
-    if (f->n_args > 3) return task_fail(&f->task, ERROR_SYNTAX);
-    if (f->n_args == 3) {
-        only = meta_keyspace_by_name(&s->meta, f->args[2]);
+    if (f->task.n_args > 3) return task_fail(&f->task, ERROR_SYNTAX);
+    if (f->task.n_args == 3) {
+        only = meta_keyspace_by_name(&s->meta, f->task.args[2]);
         if (only == NULL || only->state != KEYSPACE_ACTIVE)
             return task_fail(&f->task, ERROR_NOKEYSPACE);
         if (only->policy.mode != MODE_RAFT) {
             char text[ERROR_FORMAT_MAX];
-            struct reply r = fanout_reply_writer(f);
-            reply_error(&r, keyspace_error_format(ERROR_NEEDS_RAFT, "lock", only, text));
+            reply_error(TASK_REPLY(&f->task),
+                        keyspace_error_format(ERROR_NEEDS_RAFT, "lock", only, text));
             return true;
         }
     }
     list_shards_to_visit(s, f, 0, only);
-    if (f->n_shards > 0) return false;
-    struct reply r = fanout_reply_writer(f);
-    reply_array(&r, 0);
-    return true;
+    return f->n_shards == 0 && reply_with_keys(f);
 }
 
 /* Replies to SCAN, KEYS or DBSIZE with an empty result, on a server that presents itself as a Redis
  * Cluster master without hash slots. */
 static bool reply_no_keys(struct fanout *f)
 {
-    struct reply r = fanout_reply_writer(f);
-
     if (f->kind == FANOUT_SCAN) return write_scan_reply(f, 0);
-    if (f->kind == FANOUT_KEYS)
-        reply_array(&r, 0);
-    else
-        reply_int(&r, 0);
+    if (f->kind == FANOUT_KEYS) return reply_with_keys(f);
+    reply_int(TASK_REPLY(&f->task), 0);
     return true;
 }
 
@@ -787,21 +685,13 @@ static bool fanout_prepare(struct server *s, struct fanout *f)
 {
     if (slot_set_first_range(&f->slots, (struct slot_range){0, SLOTS}).first == SLOTS)
         return reply_no_keys(f);
-    switch (f->kind) {
-    case FANOUT_SCAN: return prepare_scan(s, f);
-    case FANOUT_LOCK_LIST:
-        if (prepare_lock_list(s, f)) return true;
-        break;
-    case FANOUT_FLUSH:
-        if (prepare_flush(s, f)) return true;
-        break;
-    case FANOUT_MIRROR:
-        if (prepare_mirror_command(s, f)) return true;
-        break;
-    case FANOUT_KEYS: return prepare_keys_command(s, f);
-    case FANOUT_DBSIZE:
-    case FANOUT_RANDOMKEY: list_shards_to_visit(s, f, 0, NULL); break;
-    }
+    if (f->kind == FANOUT_SCAN) return prepare_scan(s, f);
+    if (f->kind == FANOUT_KEYS) return prepare_keys_command(s, f);
+    if (f->kind == FANOUT_LOCK_LIST) return prepare_lock_list(s, f);
+    if (f->kind == FANOUT_FLUSH && prepare_flush(s, f)) return true;
+    if (f->kind == FANOUT_MIRROR && prepare_mirror_command(s, f)) return true;
+    if (f->kind == FANOUT_DBSIZE || f->kind == FANOUT_RANDOMKEY)
+        list_shards_to_visit(s, f, 0, NULL);
     if (f->n_shards == 0) return task_fail(&f->task, ERROR_NOLEADER);
     if (f->kind == FANOUT_RANDOMKEY)
         f->shard_index = f->first_shard_index = (uint32_t)prng_below(&s->prng, f->n_shards);
@@ -849,11 +739,7 @@ static bool continue_flush(struct server *s, struct fanout *f)
     struct cursor in = cursor_of(f->task.last_result.bytes);
     int64_t position;
 
-    if (reply_read_header(&in, ':', &position)) {
-        f->scan_position = (uint64_t)position;
-        submit_next_shard_request(s, f);
-        return false;
-    }
+    if (reply_read_header(&in, ':', &position)) return continue_at(s, f, (uint64_t)position);
     return f->shard_index + 1 < f->n_shards ? visit_next_shard(s, f)
                                             : task_reply_with_last_result(&f->task);
 }
@@ -899,9 +785,9 @@ static bool resume_flush_in_new_shards(struct server *s, struct fanout *f)
     f->n_shards = n;
     mem_free(s->mem, old, n_old * sizeof *old);
     if (failed) return task_fail(&f->task, ERROR_UNCERTAIN);
-    if (n == 0) reply_ok(&(struct reply){&f->task.reply->bytes, f->task.resp});
-    if (n > 0) submit_next_shard_request(s, f);
-    return n == 0;
+    if (n > 0) return submit_next_shard_request(s, f);
+    reply_ok(TASK_REPLY(&f->task));
+    return true;
 }
 
 static bool fanout_step(struct server *s, struct task *t)
@@ -915,9 +801,7 @@ static bool fanout_step(struct server *s, struct task *t)
     if (f->task.n_requests == 0) {
         if (fanout_prepare(s, f)) return true;
         const uint64_t first = scan_position_of_slot(f->shards[f->shard_index].slots.first);
-        if (f->scan_position < first) f->scan_position = first;
-        submit_next_shard_request(s, f);
-        return false;
+        return continue_at(s, f, max_u64(f->scan_position, first));
     }
     if (t->reply->client_ctx != NULL && t->last_result.outcome == ERROR_NONE)
         client_record_position(t->reply->client_ctx, t->last_result.group, &t->last_result.seen,
@@ -970,9 +854,8 @@ void fanout_start(struct server *s, struct client_ctx *c, const struct command *
         slot_set_add_range(&f->slots, (struct slot_range){0, SLOTS});
     else
         f->slots = *slots;
-    f->args_buf = buf_new(s->mem);
     f->keys = buf_new(s->mem);
-    copy_args(s, f, args, n_args);
+    task_keep_args(&f->task, args, n_args);
     task_start(s, &f->task);
 }
 

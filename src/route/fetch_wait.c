@@ -16,21 +16,16 @@ bool fetch_wait_is_pending(const struct server *s, const struct request *r)
 
 static void start_key_fetches(struct server *s, struct group_state *gs, struct request *r)
 {
-    struct forward f;
-    struct decoded_request d;
-
     r->has_prefetched_keys = true;
-    if ((r->kind != FORWARD_COMMANDS && r->kind != FORWARD_EXEC) ||
-        !forward_decode(buf_bytes(&r->body), &f))
-        return;
-    if (request_decode(s, f, &d))
-        r->fetch.tag = shard_fetch_keys(gs->shard, &(struct shard_request){
-                                                       .commands = d.commands,
-                                                       .args = d.args,
-                                                       .n_args = d.n_args,
-                                                       .n_commands = d.n_commands,
-                                                   });
-    decoded_request_free(s, &d);
+    if (r->kind != FORWARD_COMMANDS && r->kind != FORWARD_EXEC) return;
+    const struct decoded_request *d = request_try_decode(s, r);
+    if (d == NULL) return;
+    r->fetch.tag = shard_fetch_keys(gs->shard, &(struct shard_request){
+                                                   .commands = d->commands,
+                                                   .args = d->args,
+                                                   .n_args = d->n_args,
+                                                   .n_commands = d->n_commands,
+                                               });
     store_release_records(shard_store(gs->shard));
 }
 

@@ -4,13 +4,12 @@
 
 #include "route/route.h"
 
-bool leader_transfer_parse_target(struct forward f, struct server_id *to)
+bool leader_transfer_parse_target(const struct decoded_request *d, struct server_id *to)
 {
-    struct bytes args[2];
+    const struct bytes *args = d->parameters;
 
-    if (f.n_commands != 1 || forward_peek_n_args(&f) != 2) return false;
-    forward_next_command(&f, args);
-    if (!bytes_equal(args[0], BYTES_OF("LEAD")) || args[1].len != 4) return false;
+    if (d->n_parameters != 2 || !bytes_equal(args[0], BYTES_OF("LEAD")) || args[1].len != 4)
+        return false;
     to->v = load_u32le(args[1].at);
     return true;
 }

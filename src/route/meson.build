@@ -21,6 +21,7 @@ core_sources += files(
     'replica_count.c',
     'backpressure/reply_flow.c',
     'request/request.c',
+    'request/request_body.c',
     'request/request_client.c',
     'request/request_peer.c',
     'request/request_queue.c',

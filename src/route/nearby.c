@@ -6,7 +6,7 @@
 #include "route/outage.h"
 #include "route/request/request_eval.h"
 #include "route/request/request_internal.h"
-#include "route/route.h"
+#include "route/value_wait.h"
 
 enum {
     /* Round trips that differ by less than this count as equal. */
@@ -154,8 +154,7 @@ void nearby_on_refused(struct server *s, struct group_state *gs, struct request 
         gs->route->nearby_retry_at.ns = s->now.ns + retarget_interval_ns(s);
     r->replica_read.nearby_state = NEARBY_REFUSED;
     r->destination.server.v = 0;
-    request_enter_state(s, r, REQUEST_WAITING);
-    group_state_schedule_retry(s, gs);
+    request_requeue(s, r);
 }
 
 bool nearby_accepts_leader_hint(const struct server *s, const struct group_state *gs,
@@ -177,23 +176,10 @@ bool nearby_accepts_leader_hint(const struct server *s, const struct group_state
 
 /* ---- at the replica ---- */
 
-/* Returns whether `f` only reads keys that belong to the shard of `r`. */
-static bool only_reads_shard_keys(struct server *s, const struct request *r, struct forward f)
-{
-    struct decoded_request d;
-    bool ok = request_decode(s, f, &d) && request_keys_belong_to_group(s, r->group, &d);
-
-    for (uint32_t i = 0; ok && i < d.n_commands; i++)
-        ok = (d.commands[i]->flags & (CF_WRITE | CF_LOCK)) == 0;
-    decoded_request_free(s, &d);
-    return ok && !request_database_was_swapped(s, r);
-}
-
 /* Serves another server's read from the local follower, with the same checks as for a local read
  * (N1). Returns false if `r` must be refused. A leader also refuses, and the refusal shows the
  * sender that this server is the leader. */
-static bool serve_follower_read(struct server *s, struct group_state *gs, struct request *r,
-                                const struct forward *f)
+static bool serve_follower_read(struct server *s, struct group_state *gs, struct request *r)
 {
     const struct policy *policy = policy_of_group(s, r->group);
 
@@ -209,8 +195,15 @@ static bool serve_follower_read(struct server *s, struct group_state *gs, struct
     if (shard_check_position(gs->shard, &r->position) != POSITION_REACHED &&
         !MUTATED(s->config.mutant == MUTANT_nearby_ignores_position))
         return false;
-    if (request_replica_lags(s, gs, r) || !only_reads_shard_keys(s, r, *f)) return false;
-    request_save_body(r, f);
+    if (request_replica_lags(s, gs, r) || request_database_was_swapped(s, r)) return false;
+    if (!request_prepare(s, r)) {
+        value_wait_begin_read(s, r);
+        return true;
+    }
+    const struct decoded_request *d = request_decode(r);
+    if (!d->is_valid || (d->command_flags & (CF_WRITE | CF_LOCK)) != 0 ||
+        !request_keys_belong_to_group(s, r))
+        return false;
     return request_read_local_replica(s, gs, r);
 }
 
@@ -229,14 +222,13 @@ static bool local_site_accepts_request(struct server *s, const struct group_stat
     return true;
 }
 
-bool nearby_handle_request(struct server *s, struct group_state *gs, struct request *r,
-                           const struct forward *f)
+bool nearby_handle_request(struct server *s, struct group_state *gs, struct request *r)
 {
     r->replica_read.nearby_state = NEARBY_SENT;
     r->destination.term.v = r->required_term.v = 0;
     if (reply_flow_defer_if_run_ended(s, r)) return true;
     if (!is_leaderless_shard(s, r->group)) {
-        if (serve_follower_read(s, gs, r, f)) return true;
+        if (serve_follower_read(s, gs, r)) return true;
     } else if (r->kind != FORWARD_PREPARE && local_site_accepts_request(s, gs, r)) {
         return false;
     }
@@ -246,8 +238,5 @@ bool nearby_handle_request(struct server *s, struct group_state *gs, struct requ
 
 bool nearby_retry_read(struct server *s, struct group_state *gs, struct request *r)
 {
-    struct forward f;
-
-    return !is_leaderless_shard(s, r->group) && forward_decode(buf_bytes(&r->body), &f) &&
-           serve_follower_read(s, gs, r, &f);
+    return !is_leaderless_shard(s, r->group) && serve_follower_read(s, gs, r);
 }

@@ -49,10 +49,9 @@ bool nearby_accepts_leader_hint(const struct server *s, const struct group_state
 
 /* ---- at the replica ---- */
 
-/* Handles the request `r`, which arrived as `f` with NEARBY_TERM. Returns true if the
+/* Handles the request `r`, which arrived with NEARBY_TERM. Returns true if the
  * caller must not use `r` again. Otherwise the caller continues as for a request without a term. */
-MUST_USE bool nearby_handle_request(struct server *s, struct group_state *gs, struct request *r,
-                                    const struct forward *f);
+MUST_USE bool nearby_handle_request(struct server *s, struct group_state *gs, struct request *r);
 /* Retries a read that has waited at this follower (value_wait.h). Returns false if `r` must be
  * refused. */
 MUST_USE bool nearby_retry_read(struct server *s, struct group_state *gs, struct request *r);

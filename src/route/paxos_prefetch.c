@@ -14,24 +14,17 @@ struct key_access {
     bool writes;
 };
 
-/* Returns the first key of a request and whether the request writes. The key points into
- * the request's body. */
-static struct key_access first_key_access(struct server *s, const struct request *r)
+/* Returns the first key of a request and whether the request writes. The key points into the
+ * request's body. A large request that is not decoded yet has no key. */
+static struct key_access first_key_access(const struct server *s, struct request *r)
 {
-    struct key_access access = {.writes = false};
-    struct forward f;
-    struct decoded_request d;
-
-    if (r->kind != FORWARD_COMMANDS && r->kind != FORWARD_EXEC) return access;
-    if (!forward_decode(buf_bytes(&r->body), &f)) return access;
-    const bool valid = request_decode(s, f, &d);
-    for (uint32_t i = 0; valid && i < d.n_commands; i++) {
-        const uint32_t at = command_next_key(d.commands[i], 0, d.args[i], d.n_args[i]);
-        if (at != 0 && access.key.at == NULL) access.key = d.args[i][at];
-        access.writes |= (d.commands[i]->flags & CF_WRITE) != 0;
+    if (r->kind != FORWARD_COMMANDS && r->kind != FORWARD_EXEC) return (struct key_access){0};
+    const struct decoded_request *d = request_try_decode(s, r);
+    for (uint32_t i = 0; d != NULL && i < d->n_commands; i++) {
+        const uint32_t at = command_next_key(d->commands[i], 0, d->args[i], d->n_args[i]);
+        if (at != 0) return (struct key_access){d->args[i][at], (d->command_flags & CF_WRITE) != 0};
     }
-    decoded_request_free(s, &d);
-    return access;
+    return (struct key_access){0};
 }
 
 /* Starts to acquire the Paxos ownership of a key's hash slot. Returns false if this
@@ -77,7 +70,7 @@ void paxos_prefetch_slots(struct server *s, struct group_state *gs, struct reque
 void paxos_prefetch_lost_slots(struct server *s, struct group_state *gs,
                                struct request_queue *queue)
 {
-    const struct request *r = queue->first_waiting;
+    struct request *r = queue->first_waiting;
     const struct instant last = queue->prefetched_at.ns > r->created_at.ns ? queue->prefetched_at
                                                                            : r->created_at;
 

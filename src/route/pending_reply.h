@@ -366,6 +366,10 @@ void client_reply_error(struct server *s, struct client_ctx *c, const char *text
 void client_reply_error_keep_multi(struct server *s, struct client_ctx *c, const char *text);
 /* Replies with the error `error`, like client_reply_error(). */
 void client_reply_error_code(struct server *s, struct client_ctx *c, enum error_code error);
+/* Like client_reply_error(), with a text that is formatted as by printf(). */
+void client_reply_errorf(struct server *s, struct client_ctx *c, const char *format, ...)
+    PRINTF_LIKE(3, 4);
+void client_reply_int(struct server *s, struct client_ctx *c, int64_t value);
 /* Replies with a simple string such as "OK". */
 void client_reply_simple(struct server *s, struct client_ctx *c, const char *text);
 
@@ -381,13 +385,8 @@ void client_schedule_parse(struct server *s, struct client_ctx *c);
  * command may have written. */
 void client_record_position(struct client_ctx *c, struct group_id group,
                             const struct shard_position *seen, bool wrote);
-/* Records that `group`, which received keys in a resharding, has reported the loss of data that the
- * client saw in one of the old shards (client_position.lost_in_source). */
-void client_record_lost_in_source(struct client_ctx *c, struct group_id group);
-/* Records that the shard `group` has all data that the client saw before a resharding. */
-void client_record_source_confirmed(struct client_ctx *c, struct group_id group);
-/* Records that the shard `group` of `default` still had the client's data after an ADOPT. */
-void client_record_adoption_confirmed(struct client_ctx *c, struct group_id group, uint64_t round);
+/* Returns the client's positions in the shard `group`, and adds empty ones if there are none. */
+struct client_position *client_ensure_position(struct client_ctx *c, struct group_id group);
 /* Returns the client's positions in the shard `group`, or NULL. */
 struct client_position *client_find_position(const struct client_ctx *c, struct group_id group);
 /* Records that a write ended UNCERTAIN. WAIT replies 0 until a later write is

@@ -26,13 +26,10 @@ static void on_origin_reply(struct server *s, struct request *r, const struct fo
 
 static void query_origin(struct server *s, struct client_ctx *c, const struct client_position *p)
 {
-    struct request *r = request_new(s, FORWARD_POSITIONS, p->group, 2);
-
-    forward_encode(&r->body, &(struct forward){.kind = FORWARD_POSITIONS, .resp_version = 2});
+    struct request *r = request_new(
+        s, p->group, &(struct forward){.kind = FORWARD_POSITIONS, .resp_version = 2});
     r->position = p->seen;
     r->reads_only = true;
-    r->read = READ_LINEARIZABLE;
-    r->origin = FROM_SERVER;
     r->on_done = on_origin_reply;
     r->ctx = c;
     c->position_check_request = r;

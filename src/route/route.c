@@ -22,10 +22,8 @@ void route_init(struct server *s, evaluate_meta_command_fn *evaluate_meta_comman
     r->memory.blocks = hmap_new(s->mem);
     r->peer_request_queues = hmap_new(s->mem);
     r->timers = heap_new(s->mem);
-    r->clients_to_flush_end = &r->clients_to_flush;
     r->pubsub_messages = buf_new(s->mem);
     r->throttle.peers = buf_new(s->mem);
-    tasks_init(&r->tasks);
     blocked_init(s);
     peers_register_handler(s, MESSAGE_FORWARD, request_on_forwarded);
     peers_register_handler(s, MESSAGE_FORWARD_REPLY, request_on_reply);
@@ -57,7 +55,6 @@ void route_group_init(struct route_group *r, struct mem *mem)
     r->wait_lists = hmap_new(mem);
     r->awaiting_end = &r->awaiting;
     r->request_queues_end = &r->request_queues;
-    r->replica_waits_end = &r->replica_waits;
 }
 
 void route_free(struct server *s)

@@ -75,7 +75,7 @@ struct route_group {
     struct hmap wait_lists;
     /* List of requests that wait for progress of the local replica: follower reads, WAIT
      * and leadership transfers (see enum request_state). */
-    struct request *replica_waits, **replica_waits_end;
+    struct dlist replica_waits;
     /* This server's blocked clients for the shard (blocked.c), or NULL. */
     struct blocked_shard *blocked;
     /* At the leader: the queues of blocked commands (waiters.c), or NULL. */
@@ -91,9 +91,18 @@ typedef void evaluate_meta_command_fn(struct server *s, struct server_id from,
                                       const struct bytes *args, uint32_t n_args,
                                       struct meta_change *change, struct reply *reply);
 
-/* Starts a cross-shard transaction for the commands `f` of the client's request `r`. The
- * transaction takes over r->reply, and keeps no reference to `r` or `f`. */
-typedef void start_transaction_fn(struct server *s, const struct request *r, struct forward f);
+/* Starts a cross-shard transaction for the commands of the client's request `r`. The transaction
+ * takes over r->reply, and keeps no reference to `r`. */
+typedef void start_transaction_fn(struct server *s, struct request *r);
+
+/* The results of preparing a client's command with many arguments (client/large_command.h). */
+struct large_command {
+    const struct bytes *args;
+    /* The keys up to this argument are all valid, and in the shard of the first key. */
+    uint32_t last_routed_key;
+    struct buf
+        encoded; /* The output of forward_put_command(). The command's handler may take it. */
+};
 
 /* Routing state of the server. */
 struct route {
@@ -116,7 +125,8 @@ struct route {
     /* The reference-counted receive buffer that holds the current command if the command
      * is large, else NULL. */
     struct block *borrowed_block;
-    size_t borrowed_offset; /* Offset of the current command in `borrowed_block`. */
+    size_t borrowed_offset;              /* Offset of the current command in `borrowed_block`. */
+    struct large_command *large_command; /* The current command if it is large, else NULL. */
     /* Group of the last client command that was executed immediately, or 0. */
     struct group_id last_served_group;
     /* List of unused pending replies that are kept for reuse. */
@@ -170,6 +180,15 @@ struct route {
      * subscribers. */
     void (*publish)(struct server *s, struct bytes messages);
 };
+
+/* Returns the current command if it is large and has the arguments `args`. Otherwise returns NULL. */
+static inline struct large_command *route_find_large_command(const struct server *s,
+                                                             const struct bytes *args)
+{
+    struct large_command *large = s->route->large_command;
+
+    return UNLIKELY(large != NULL) && large->args == args ? large : NULL;
+}
 
 /* Returns the bits of enum shard_pressure for a request to the group. */
 static inline uint8_t request_memory_pressure(const struct server *s, const struct group_state *gs)
@@ -225,7 +244,7 @@ void script_cache_init(struct server *s);
 bool script_cache_has_function(const struct server *s, struct bytes name);
 /* Sends the Lua scripts that request `r` names by SHA1 (EVALSHA) to the server that will
  * execute `r`. Must be called before `r` is forwarded. */
-void script_cache_send_for_request(struct server *s, const struct request *r);
+void script_cache_send_for_request(struct server *s, struct request *r);
 /* Passes a SCRIPT LOAD or SCRIPT FLUSH that was executed here on to all other servers. */
 void script_cache_broadcast_command(struct server *s, const struct command *command,
                                     const struct bytes *args);

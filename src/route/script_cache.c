@@ -3,7 +3,7 @@
  * scripts that its own clients have sent. Before forwarding the first request that names
  * a script, a server sends the script to the leader on the same connection. */
 #include "base/hash.h"
-#include "route/request/request_txn.h"
+#include "route/request/request_body.h"
 #include "script/cache.h"
 
 enum {
@@ -66,24 +66,13 @@ static void send_or_cache_script(struct server *s, struct server_id to, const st
     if (cached != NULL) send_script_once(s, to, cached);
 }
 
-void script_cache_send_for_request(struct server *s, const struct request *r)
+void script_cache_send_for_request(struct server *s, struct request *r)
 {
-    struct forward f;
-    struct decoded_request d;
+    const struct decoded_request *d = request_decode(r);
 
-    const bool ok = forward_decode(buf_bytes(&r->body), &f);
-    check(ok);
-    /* The first command of a PREPARE is a header (request_txn.h), so skip it. */
-    if (f.kind == FORWARD_PREPARE) {
-        struct bytes head[PREPARE_HEADER_ARGS];
-        forward_next_command(&f, head);
-        f.n_commands--;
-    }
-    const bool is_decoded = request_decode(s, f, &d);
-    for (uint32_t i = 0; is_decoded && i < d.n_commands; i++)
-        if (command_is_script(d.commands[i]) && !command_is_fcall(d.commands[i]))
-            send_or_cache_script(s, r->destination.server, d.commands[i], d.args[i][1]);
-    decoded_request_free(s, &d);
+    for (uint32_t i = 0; (d->command_flags & CF_SCRIPT) != 0 && i < d->n_commands; i++)
+        if (command_is_script(d->commands[i]) && !command_is_fcall(d->commands[i]))
+            send_or_cache_script(s, r->destination.server, d->commands[i], d->args[i][1]);
 }
 
 bool script_cache_has_function(const struct server *s, struct bytes name)

@@ -8,38 +8,19 @@ enum { SCAN_STEPS_PER_ITERATION = 16 };
 
 /* ---- lists ---- */
 
-static void task_list_append(struct task_list *list, struct task *t)
+static struct dlist *list_of_task(struct server *s, const struct task *t)
 {
-    t->next = NULL;
-    t->prev_next = list->end;
-    *list->end = t;
-    list->end = &t->next;
-}
+    struct tasks *all = &s->route->tasks;
 
-static struct task_list *list_of_task(struct server *s, const struct task *t)
-{
-    switch (t->state) {
-    case TASK_NEW: break;
-    case TASK_SUSPENDED: return &s->route->tasks.suspended;
-    case TASK_RUNNABLE: return &s->route->tasks.runnable;
-    case TASK_POLLING: return &s->route->tasks.polling;
-    }
-    return NULL;
+    if (t->state == TASK_SUSPENDED) return &all->suspended;
+    return t->state == TASK_RUNNABLE ? &all->runnable : &all->polling;
 }
 
 static void set_task_state(struct server *s, struct task *t, enum task_state state)
 {
-    struct task_list *from = list_of_task(s, t);
-
-    if (from != NULL) {
-        *t->prev_next = t->next;
-        if (t->next != NULL)
-            t->next->prev_next = t->prev_next;
-        else
-            from->end = t->prev_next;
-    }
+    if (t->state != TASK_NEW) dlist_remove(list_of_task(s, t), &t->link);
     t->state = state;
-    if (state != TASK_NEW) task_list_append(list_of_task(s, t), t);
+    if (state != TASK_NEW) dlist_append(list_of_task(s, t), &t->link);
 }
 
 /* ---- creation and completion ---- */
@@ -52,7 +33,7 @@ static struct task *alloc_task(struct server *s, const struct task_kind *kind,
     t->kind = kind;
     t->reply = reply;
     t->resp = resp;
-    t->result_buf = buf_new(s->mem);
+    t->result_buf = t->args_buf = buf_new(s->mem);
     return t;
 }
 
@@ -70,11 +51,27 @@ void *task_new_for_request(struct server *s, const struct request *r, const stru
     return t;
 }
 
+void task_keep_args(struct task *t, const struct bytes *args, uint32_t n_args)
+{
+    size_t total = n_args * sizeof *args;
+
+    for (uint32_t i = 0; i < n_args; i++)
+        total += args[i].len;
+    buf_reserve(&t->args_buf, total);
+    t->args = (void *)buf_extend(&t->args_buf, n_args * sizeof *args);
+    t->n_args = n_args;
+    for (uint32_t i = 0; i < n_args; i++) {
+        t->args[i] = (struct bytes){t->args_buf.at + t->args_buf.len, args[i].len};
+        buf_put(&t->args_buf, args[i].at, args[i].len);
+    }
+}
+
 static void task_free(struct server *s, struct task *t)
 {
     set_task_state(s, t, TASK_NEW);
     if (t->kind->cleanup != NULL) t->kind->cleanup(s, t);
     buf_free(&t->result_buf);
+    buf_free(&t->args_buf);
     mem_free(s->mem, t, t->kind->size);
 }
 
@@ -117,21 +114,14 @@ static void finish_task(struct server *s, struct task *t)
         pending_reply_mark_ready(s, a);
 }
 
-void tasks_init(struct tasks *t)
-{
-    t->suspended.end = &t->suspended.first;
-    t->runnable.end = &t->runnable.first;
-    t->polling.end = &t->polling.first;
-}
-
 void tasks_free(struct server *s)
 {
-    struct task_list *all[] = {&s->route->tasks.suspended, &s->route->tasks.runnable,
-                               &s->route->tasks.polling};
+    struct dlist *all[] = {&s->route->tasks.suspended, &s->route->tasks.runnable,
+                           &s->route->tasks.polling};
 
     for (size_t i = 0; i < sizeof all / sizeof *all; i++) {
         while (all[i]->first != NULL) {
-            struct task *t = all[i]->first;
+            struct task *t = CONTAINER_OF(all[i]->first, struct task, link);
             if (t->reply->client_ctx == NULL) pending_reply_free(s, t->reply);
             task_free(s, t);
         }
@@ -238,15 +228,15 @@ bool tasks_on_iteration(struct server *s)
 {
     struct tasks *tasks = &s->route->tasks;
     uint32_t n_scan_steps = 0;
-    struct task *next;
 
     if (s->now.ns >= tasks->wake_at.ns) tasks->wake_at.ns = 0;
-    for (struct task *t = tasks->polling.first; t != NULL; t = next) {
-        next = t->next;
-        run_task_step(s, t);
+    for (struct dlist_link *at = tasks->polling.first, *next; at != NULL; at = next) {
+        next = at->next;
+        run_task_step(s, CONTAINER_OF(at, struct task, link));
     }
-    for (struct task *t = tasks->runnable.first; t != NULL; t = next) {
-        next = t->next;
+    for (struct dlist_link *at = tasks->runnable.first, *next; at != NULL; at = next) {
+        struct task *t = CONTAINER_OF(at, struct task, link);
+        next = at->next;
         if (!t->kind->scans_keys || n_scan_steps++ < SCAN_STEPS_PER_ITERATION) run_task_step(s, t);
     }
     return tasks->runnable.first != NULL;

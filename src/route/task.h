@@ -18,7 +18,7 @@
  *             task_submit_request(s, t, a request for part c->at++);
  *             return false;
  *         }
- *         reply_int(&(struct reply){&t->reply->bytes, t->resp}, sum);
+ *         reply_int(TASK_REPLY(t), sum);
  *         return true;
  *     }
  *     static const struct task_kind count = {.size = sizeof(struct count),
@@ -38,6 +38,7 @@
  *       loop. */
 #pragma once
 
+#include "base/dlist.h"
 #include "route/request/request.h"
 
 struct task;
@@ -92,21 +93,21 @@ struct task {
     uint32_t n_requests;     /* Number of task_submit_request() calls so far. */
     struct task_result last_result;
     struct buf result_buf; /* Storage for last_result.bytes. */
+    /* The arguments that task_keep_args() has copied. */
+    struct bytes *args;
+    uint32_t n_args;
+    struct buf args_buf;
     enum task_state { TASK_NEW = 0, TASK_SUSPENDED, TASK_RUNNABLE, TASK_POLLING } state;
-    /* Links of the list in struct tasks that holds the tasks with this `state`. */
-    struct task *next, **prev_next;
-};
-
-struct task_list {
-    struct task *first, **end;
+    /* The link of the list in struct tasks that holds the tasks with this `state`. */
+    struct dlist_link link;
 };
 
 struct tasks {
-    struct task_list suspended; /* Tasks that have a request in flight or are sleeping. */
+    struct dlist suspended; /* Tasks that have a request in flight or are sleeping. */
     /* Tasks whose next step is ready to run, because a result has arrived or task_wake()
      * was called. */
-    struct task_list runnable;
-    struct task_list polling; /* Tasks that are stepped in every event loop iteration. */
+    struct dlist runnable;
+    struct dlist polling; /* Tasks that are stepped in every event loop iteration. */
     /* Earliest time at which a task that called task_schedule_wakeup() must be stepped again, or
      * 0. */
     struct instant wake_at;
@@ -118,6 +119,10 @@ void *task_new(struct server *s, struct client_ctx *c, const struct task_kind *k
 /* Returns a new zeroed task of `kind` that takes over the reply of the client's request `r`, whose
  * keys have moved to several shards (M3 in reroute.h). */
 void *task_new_for_request(struct server *s, const struct request *r, const struct task_kind *kind);
+/* Copies the arguments into t->args, where they stay until the task ends. */
+void task_keep_args(struct task *t, const struct bytes *args, uint32_t n_args);
+/* Expands to a pointer to a struct reply that writes the task's reply. */
+#define TASK_REPLY(t_) (&(struct reply){&(t_)->reply->bytes, (t_)->resp})
 /* Runs the task's first steps now. The caller may already have submitted the task's first
  * request with task_submit_request(). */
 void task_start(struct server *s, struct task *t);
@@ -149,6 +154,5 @@ void task_on_request_result(struct server *s, const struct request *r,
                             const struct forward_reply *reply, enum error_code error);
 /* Steps the tasks that are polling or runnable. Returns true if more steps can run immediately. */
 bool tasks_on_iteration(struct server *s);
-void tasks_init(struct tasks *t);
 /* Frees all tasks at shutdown. */
 void tasks_free(struct server *s);

@@ -11,7 +11,7 @@
 static bool has_waiting_requests(const struct route_group *r)
 {
     return r->awaiting != NULL || r->request_queues != NULL || r->wait_lists.count > 0 ||
-           r->replica_waits != NULL || r->blocked != NULL || r->waiter_queues != NULL ||
+           r->replica_waits.first != NULL || r->blocked != NULL || r->waiter_queues != NULL ||
            r->n_blocked_txns > 0;
 }
 

@@ -644,10 +644,9 @@ void server_check_invariants(const struct server *s)
         if (gs->shard != NULL) shard_check_invariants(gs->shard);
         if (gs->shard != NULL) idle_heartbeat_verify(s, gs);
         request_queues_verify(gs);
-        for (const struct request *r = gs->route->replica_waits; r != NULL;
-             r = r->replica_wait.next)
+        for (struct dlist_link *at = gs->route->replica_waits.first; at != NULL; at = at->next)
             /* Every waiting request has a timeout (invariant R1 in route/request/request.h). */
-            check(r->timer.position != 0);
+            check(CONTAINER_OF(at, struct request, replica_wait.link)->timer.position != 0);
     }
     if (s->wal != NULL) wal_verify(s->wal);
 }

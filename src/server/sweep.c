@@ -76,7 +76,7 @@ void sweep_work_off_expiry_backlog(struct server *s)
 static void run_group_periodic_checks(struct server *s, struct group_state *gs)
 {
     if (gs->route->awaiting != NULL) pending_replies_check_timeouts(s, gs);
-    if (gs->route->request_queues != NULL || gs->route->replica_waits != NULL) {
+    if (gs->route->request_queues != NULL || gs->route->replica_waits.first != NULL) {
         requests_group_on_iteration(s, gs);
         group_state_mark_dirty(s, gs);
     }

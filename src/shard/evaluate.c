@@ -323,16 +323,19 @@ static NOT_INLINED bool undo_if_reply_must_wait(struct shard *s, const struct sh
 }
 
 /* Records the uses that concern a whole request: an id, WATCH, and the hash slots of an EXEC. */
-static void record_request_usage(const struct usage_scope *usage, const struct shard_request *q)
+static void record_request_usage(struct shard *s, const struct usage_scope *usage,
+                                 const struct shard_request *q)
 {
     int32_t slot = -1;
     bool writes = false, leaves_slot = false;
 
     for (uint32_t i = 0; i < q->n_watches; i++) {
+        if (UNLIKELY(s->view.is_in_steps)) coroutine_charge(s->config.mem, 1);
         leaves_slot |= slot >= 0 && slot != key_slot(q->watches[i].key);
         slot = key_slot(q->watches[i].key);
     }
     for (uint32_t i = 0; i < q->n_commands; i++) {
+        if (UNLIKELY(s->view.is_in_steps)) coroutine_charge(s->config.mem, q->n_args[i]);
         writes |= (q->commands[i]->flags & CF_WRITE) != 0;
         leaves_slot = leaves_slot || (q->is_exec && usage_leaves_slot(q->commands[i], q->args[i],
                                                                       q->n_args[i], &slot));
@@ -354,13 +357,13 @@ static bool run_commands(struct shard *s, const struct shard_request *q, struct 
     const struct usage_scope usage = {.table = q->usage, .group = s->config.group};
     const bool is_compound = is_compound_write(q);
     bool stopped = false;
-    if (UNLIKELY(q->is_exec || q->request_id.len > 0)) record_request_usage(&usage, q);
     if (may_write_now && UNLIKELY(shard_is_corrupt(s))) corruption_replace_keys(s, q);
     if (UNLIKELY(s->notify.events != NULL)) s->notify.events->origins = cursor_of(q->origins);
     if (q->is_exec) reply_array(reply, q->n_commands);
     s->eval.n_hits = s->eval.n_misses = 0;
     const struct kv_deferral outer = begin_deferral(s, q);
     steps_limit_request(s);
+    if (UNLIKELY(q->is_exec || q->request_id.len > 0)) record_request_usage(s, &usage, q);
     for (uint32_t i = 0; i < q->n_commands && !stopped && !corruption_was_encountered(s); i++) {
         const size_t at = reply->out->len;
         const struct command_call call = {

@@ -9,6 +9,8 @@ enum {
     /* One round fetches at most this many records for a request, and examines at most this
      * many effects of log entries. */
     ROUND_RECORDS_MAX = 1024,
+    /* A round looks up at most this many of a request's keys, because that stalls the loop too. */
+    ROUND_KEYS_MAX = 8 * ROUND_RECORDS_MAX,
 };
 
 /* ---- requests ---- */
@@ -25,14 +27,16 @@ static void fetch_key(struct shard *s, struct bytes key, uint64_t *last, uint32_
 uint64_t shard_fetch_keys(struct shard *s, const struct shard_request *q)
 {
     uint64_t last = 0;
-    uint32_t n = 0;
+    uint32_t n = 0, n_keys = 0;
 
-    for (uint32_t i = 0; i < q->n_watches && n < ROUND_RECORDS_MAX; i++)
+    for (uint32_t i = 0; i < q->n_watches && n < ROUND_RECORDS_MAX && n_keys++ < ROUND_KEYS_MAX;
+         i++)
         fetch_key(s, q->watches[i].key, &last, &n);
-    for (uint32_t i = 0; i < q->n_commands; i++)
+    for (uint32_t i = 0; i < q->n_commands && n_keys < ROUND_KEYS_MAX; i++)
         for (uint32_t at = 0;
              n < ROUND_RECORDS_MAX &&
-             (at = command_next_key(q->commands[i], at, q->args[i], q->n_args[i])) != 0;)
+             (at = command_next_key(q->commands[i], at, q->args[i], q->n_args[i])) != 0 &&
+             n_keys++ < ROUND_KEYS_MAX;)
             fetch_key(s, q->args[i][at], &last, &n);
     return last;
 }

@@ -384,6 +384,9 @@ struct shard_request {
     /* Watched keys, which must be unchanged for EXEC to run. */
     const struct shard_watch *watches;
     uint32_t n_watches;
+    /* If `arrays_block` is not NULL, the request is large, and these blocks hold the arrays above
+     * and the strings that they point to. An evaluation in steps then needs no copy. */
+    struct block *arrays_block, *strings_block;
     /* Id from CLIENT REQUEST, at most SHARD_REQUEST_ID_MAX bytes; empty if none. */
     struct bytes request_id;
     /* The reply must reflect the log up to this position. With watched keys, this is the

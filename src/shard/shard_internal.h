@@ -264,7 +264,8 @@ static inline enum shard_refusal steps_run(struct shard *s, const struct shard_r
                                            struct shard_reply_condition *condition,
                                            bool may_write_now, steps_fn *evaluate)
 {
-    if (LIKELY(s->steps.large_command == NULL) || !steps_are_needed(s, q)) {
+    if (LIKELY(s->steps.large_command == NULL && q->arrays_block == NULL) ||
+        !steps_are_needed(s, q)) {
         const enum shard_refusal refusal = evaluate(s, q, reply, condition, may_write_now);
         if (LIKELY(refusal != SHARD_BUSY) || !steps_are_needed(s, q)) return refusal;
     }

@@ -76,7 +76,9 @@ static bool can_run_in_steps(const struct shard *s, const struct shard_request *
 
 bool steps_are_needed(const struct shard *s, const struct shard_request *q)
 {
-    return q->n_commands > 0 && q->commands[0] == s->steps.large_command && can_run_in_steps(s, q);
+    return q->n_commands > 0 &&
+           (q->commands[0] == s->steps.large_command || q->arrays_block != NULL) &&
+           can_run_in_steps(s, q);
 }
 
 bool steps_are_advised(const struct shard *s, const struct shard_request *q, uint64_t work)
@@ -148,6 +150,11 @@ static void copy_request(struct large_request *r)
     struct shard_request *q = &r->q;
     size_t n_args = 0, n_bytes = q->request_id.len + q->origins.len + 1;
 
+    if (q->arrays_block != NULL) {
+        block_ref(q->arrays_block);
+        block_ref(q->strings_block);
+        return;
+    }
     for (uint32_t i = 0; i < q->n_watches; i++)
         n_bytes += q->watches[i].key.len;
     for (uint32_t i = 0; i < q->n_commands; n_args += q->n_args[i++])
@@ -219,6 +226,8 @@ static void large_request_free(struct shard *s)
     s->view.scratch = mem_temporary(s->config.mem);
     if (r->q.caller != NULL) r->q.caller->free_copy(r->q.caller);
     event_collector_free(&r->events);
+    if (r->q.arrays_block != NULL) block_unref(r->q.strings_block);
+    block_unref(r->q.arrays_block);
     buf_free(&r->arrays);
     buf_free(&r->strings);
     buf_free(&r->reply_bytes);

@@ -7,7 +7,7 @@
  *
  *  1. A request starts on the event loop's stack, so a small request pays nothing. If the request
  *     does too much work there, the replica abandons it, as it does after a failed read.
- *  2. The replica copies a large request and refuses it with SHARD_BUSY. The evaluation then runs
+ *  2. The replica retains a large request and refuses it with SHARD_BUSY. The evaluation then runs
  *     one step in each event loop iteration. The changes stay in the store's overlay. A read that
  *     misses the cache suspends the evaluation until its fetch has ended (store/fetch.h).
  *  3. After the last command, the replica waits until the request is retried with the same ticket.

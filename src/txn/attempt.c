@@ -112,7 +112,6 @@ void attempt_send_request(struct server *s, struct txn_coordinator *x, uint32_t 
     const struct plan_part *part = &x->plan->parts[i];
     const bool prepares = c->kind == FORWARD_PREPARE;
     const bool late = prepares && MUTATED(s->config.mutant == MUTANT_txn_late_term);
-    struct request *r = request_new(s, c->kind, part->group, x->plan->resp);
     const struct forward f = {
         .kind = c->kind,
         .resp_version = x->plan->resp,
@@ -126,13 +125,12 @@ void attempt_send_request(struct server *s, struct txn_coordinator *x, uint32_t 
     };
 
     check(!x->plan->is_stale);
+    struct request *r = request_new(s, part->group, &f);
     buf_reserve(&r->body, USUAL_HEADER_BYTES + part->commands.len);
-    forward_encode(&r->body, &f);
     encode_watches(r, x, i);
     if (prepares) encode_prepare_header(s, r, x, i);
     buf_put(&r->body, part->commands.at, part->commands.len);
     c->participants[i].reply.len = 0;
-    r->origin = FROM_SERVER;
     r->database = part->database;
     r->routed_meta_version = x->plan->meta_version;
     r->on_done = round_on_reply;
@@ -142,7 +140,6 @@ void attempt_send_request(struct server *s, struct txn_coordinator *x, uint32_t 
     r->writes = prepares;
     r->reads_only = !prepares;
     r->may_use_script_sha = x->plan->has_script;
-    r->read = READ_LINEARIZABLE;
     /* The second read of a read-only transaction compares log indexes from the first
      * read. They are valid only if no failover has discarded those entries, so pass the
      * first read's log position for the shard to check. */

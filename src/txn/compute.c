@@ -34,8 +34,7 @@ struct sources { /* The keys that a command reads, in the order of its arguments
     } * at;
 };
 
-static struct sources collect_sources(const struct txn_plan *p,
-                                      const struct plan_client_command *call)
+static struct sources collect_sources(const struct txn_plan *p, const struct parsed_command *call)
 {
     const struct command *c = call->command;
     const bool stores = (c->flags & CF_WRITE) != 0 && !merges_into_destination(c);
@@ -123,7 +122,7 @@ static void fetch_entire_source(struct txn_plan *p, struct source *source, bool 
 /* Returns whether the copies must be as large as their sources. ZINTERSTORE combines scores in the
  * order of those sizes, which matters for more than two scores and for weights. An import must get
  * exactly the result of Redis. */
-static bool needs_source_sizes(const struct txn_plan *p, const struct plan_client_command *call,
+static bool needs_source_sizes(const struct txn_plan *p, const struct parsed_command *call,
                                const struct sources *s)
 {
     return p->imports && call->command->id == COMMAND_ZINTERSTORE &&
@@ -133,7 +132,7 @@ static bool needs_source_sizes(const struct txn_plan *p, const struct plan_clien
 /* Adds to the plan one command per source key, which fetches its value. If `needs_reply`, the plan
  * depends on the replies, which are stored in `s`. The base source (compute.h) is fetched first,
  * and the others follow in order. Returns the index of the base. */
-static uint32_t fetch_sources(struct txn_plan *p, const struct plan_client_command *call,
+static uint32_t fetch_sources(struct txn_plan *p, const struct parsed_command *call,
                               struct sources *s, bool needs_reply)
 {
     const struct command *c = call->command;
@@ -223,7 +222,7 @@ static bool restore_source(struct scratch_store *w, const struct source *source,
 
 /* Runs the command in a new scratch store and returns that store, which the caller must free. */
 static struct scratch_store *run_on_copies(const struct txn_plan *p,
-                                           const struct plan_client_command *call,
+                                           const struct parsed_command *call,
                                            const struct sources *s, struct reply *out)
 {
     /* The leaders that sent the source values have already left out expired data. Give
@@ -240,7 +239,7 @@ static struct scratch_store *run_on_copies(const struct txn_plan *p,
 
 /* ---- read-only commands ---- */
 
-void compute_plan_read(struct txn_plan *p, const struct plan_client_command *call,
+void compute_plan_read(struct txn_plan *p, const struct parsed_command *call,
                        struct reply *client_reply)
 {
     struct sources s = collect_sources(p, call);
@@ -249,7 +248,7 @@ void compute_plan_read(struct txn_plan *p, const struct plan_client_command *cal
     sources_free(&s);
 }
 
-void compute_plan_read_before_commit(struct txn_plan *p, const struct plan_client_command *call,
+void compute_plan_read_before_commit(struct txn_plan *p, const struct parsed_command *call,
                                      struct reply *client_reply)
 {
     struct sources s = collect_sources(p, call);
@@ -260,8 +259,8 @@ void compute_plan_read_before_commit(struct txn_plan *p, const struct plan_clien
     sources_free(&s);
 }
 
-void compute_reply(const struct txn_plan *p, const struct plan_client_command *call,
-                   struct bytes note, const struct bytes *replies, uint32_t n, struct reply *out)
+void compute_reply(const struct txn_plan *p, const struct parsed_command *call, struct bytes note,
+                   const struct bytes *replies, uint32_t n, struct reply *out)
 {
     const struct sources s = collect_sources(p, call);
     const uint32_t base = load_u32le(note.at);
@@ -295,7 +294,7 @@ static struct bytes plan_result_write(struct txn_plan *p, struct bytes key, stru
     return value;
 }
 
-static void store_from_copies(struct txn_plan *p, const struct plan_client_command *call,
+static void store_from_copies(struct txn_plan *p, const struct parsed_command *call,
                               struct sources *s, struct bytes to, struct reply *client_reply)
 {
     struct buf dump = buf_new(p->server->mem);
@@ -329,7 +328,7 @@ static bool are_in_one_shard(const struct txn_plan *p, const struct sources *s)
 }
 
 /* Plans a STORE command whose source keys are all in one shard. That shard computes the result. */
-static void store_from_shard(struct txn_plan *p, const struct plan_client_command *call,
+static void store_from_shard(struct txn_plan *p, const struct parsed_command *call,
                              const struct sources *s, struct bytes to, struct reply *client_reply)
 {
     const uint32_t n = 2 + s->n + call->n_args;
@@ -349,7 +348,7 @@ static void store_from_shard(struct txn_plan *p, const struct plan_client_comman
               (int64_t)count_payload_elements(plan_result_write(p, to, dump, BYTES_OF(":-1\r\n"))));
 }
 
-void compute_plan_store(struct txn_plan *p, const struct plan_client_command *call,
+void compute_plan_store(struct txn_plan *p, const struct parsed_command *call,
                         struct reply *client_reply)
 {
     const struct command *c = call->command;

@@ -31,5 +31,5 @@ txn_planner_fn compute_plan_read;
 txn_planner_fn compute_plan_read_before_commit;
 /* Runs a read-only command on the fetched values and writes its reply. `replies` are the
  * `n` replies to the commands that compute_plan_read() has added. */
-void compute_reply(const struct txn_plan *p, const struct plan_client_command *call,
-                   struct bytes note, const struct bytes *replies, uint32_t n, struct reply *out);
+void compute_reply(const struct txn_plan *p, const struct parsed_command *call, struct bytes note,
+                   const struct bytes *replies, uint32_t n, struct reply *out);

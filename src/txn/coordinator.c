@@ -104,23 +104,20 @@ static bool is_partial_duplicate(const struct txn_round *c)
  * request publishes nothing, so that no message is sent twice. */
 static void send_published_messages(struct server *s, const struct txn_coordinator *x)
 {
-    struct forward f = {.n_commands = x->plan->n_commands,
-                        .commands = cursor_of(buf_bytes(&x->plan->commands))};
+    struct cursor in = cursor_of(buf_bytes(&x->plan->commands));
+    struct buf scratch = buf_new(s->mem);
 
-    if (x->plan->n_parts == 0 || participant_saw_duplicate(&x->round->participants[0])) return;
+    if (!x->plan->publishes || participant_saw_duplicate(&x->round->participants[0])) return;
     s->route->pubsub_messages.len = 0;
-    for (uint32_t i = 0; i < f.n_commands; i++) {
-        const uint32_t n = forward_peek_n_args(&f);
-        struct bytes *args = mem_alloc(s->mem, n * sizeof *args);
-        const struct command *container;
-        forward_next_command(&f, args);
-        const struct command *c = command_find(args, n, &container);
-        if (c != NULL && (c->flags & CF_PUBLISH))
+    while (cursor_remaining(&in) > 0) {
+        const struct parsed_command call = command_decode_next(&in, &scratch);
+        if (call.command->flags & CF_PUBLISH)
             outbox_append_message(&s->route->pubsub_messages,
-                                  c->id == COMMAND_PUBLISH ? CHANNEL_NAME : CHANNEL_SHARD, args[1],
-                                  args[2]);
-        mem_free(s->mem, args, n * sizeof *args);
+                                  call.command->id == COMMAND_PUBLISH ? CHANNEL_NAME
+                                                                      : CHANNEL_SHARD,
+                                  call.args[1], call.args[2]);
     }
+    buf_free(&scratch);
     route_publish_outbox(s);
 }
 
@@ -227,7 +224,7 @@ static bool abort_with_error(struct server *s, struct txn_coordinator *x, enum e
 
 static bool abort_for_changed_watch(struct server *s, struct txn_coordinator *x)
 {
-    reply_null_array(&(struct reply){&x->task.reply->bytes, x->task.resp});
+    reply_null_array(TASK_REPLY(&x->task));
     attempt_end(s, x, TXN_ABORT);
     return true;
 }
@@ -583,8 +580,9 @@ void txn_coordinate(struct server *s, struct client_ctx *c, struct txn_plan *pla
     task_start(s, &x->task);
 }
 
-void txn_coordinate_rerouted(struct server *s, const struct request *r, struct forward f)
+void txn_coordinate_rerouted(struct server *s, struct request *r)
 {
+    const struct forward f = request_decode(r)->header;
     struct txn_coordinator *x = task_new_for_request(s, r, &transaction_kind);
     struct txn_plan *p = txn_plan_new(s, r->reply->client_ctx, r->kind == FORWARD_EXEC);
 

@@ -223,8 +223,6 @@ static void send_status_query(struct server *s, struct group_state *gs, struct s
     const uint32_t n = query->n;
     struct bytes *args = mem_alloc(s->mem, n * sizeof *args);
     struct buf text = buf_new(s->mem);
-    struct request *r = request_new(s, FORWARD_TXN_STATUS, query->to, 2);
-    const struct forward f = {.kind = FORWARD_TXN_STATUS, .resp_version = 2, .n_commands = 1};
 
     buf_reserve(&text, (size_t)n * TXN_QUERY_BYTES);
     for (uint32_t i = 0; i < n; i++) {
@@ -234,15 +232,13 @@ static void send_status_query(struct server *s, struct group_state *gs, struct s
         buf_put_u8(&text, o->state == TXN_PREPARED);
         o->queried_at = s->now;
     }
-    forward_encode(&r->body, &f);
-    forward_put_command(&r->body, args, n);
+    struct request *r = request_new_command(s, query->to,
+                                            (struct forward){.kind = FORWARD_TXN_STATUS}, args, n);
     buf_free(&text);
     mem_free(s->mem, args, n * sizeof *args);
-    r->origin = FROM_SERVER;
     r->on_done = on_status_reply;
     r->ctx = query;
     r->reads_only = true;
-    r->read = READ_LINEARIZABLE;
     request_submit(s, r);
 }
 

@@ -52,7 +52,7 @@ static bool plan_msetex_condition(struct txn_plan *p, const struct bytes *args,
 
 /* Splits MSETEX into one MSETEX for each key. The TTL option is passed on unchanged, so that every
  * attempt of the transaction sends the same commands. */
-static void plan_msetex(struct txn_plan *p, const struct plan_client_command *call,
+static void plan_msetex(struct txn_plan *p, const struct parsed_command *call,
                         struct reply *client_reply)
 {
     enum { VALUE_AT = MSETEX_FIRST_KEY + 1 };
@@ -172,8 +172,7 @@ static void plan_key_move(struct txn_plan *p, enum command_id id, struct bytes k
         reply_int(client_reply, moves);
 }
 
-void move_plan(struct txn_plan *p, const struct plan_client_command *call,
-               struct reply *client_reply)
+void move_plan(struct txn_plan *p, const struct parsed_command *call, struct reply *client_reply)
 {
     const enum command_id id = call->command->id;
     struct copy_target to = {p->database, call->args[2], id == COMMAND_RENAME};

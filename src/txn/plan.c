@@ -115,7 +115,7 @@ static void reset_plan(struct txn_plan *p)
     hmap_free(&p->by_group);
     p->n_parts = 0;
     p->is_stale = p->uses_selective_fetch = p->writes = p->has_lock_command = p->has_script =
-        p->has_unknown_reply = false;
+        p->publishes = p->has_unknown_reply = false;
 }
 
 void txn_plan_free(struct txn_plan *p)
@@ -150,7 +150,7 @@ void txn_plan_claim_key(struct txn_plan *p, struct bytes key, bool writes)
     buf_put(&p->claims, &claim, sizeof claim);
 }
 
-static void claim_keys(struct txn_plan *p, const struct plan_client_command *call, bool writes)
+static void claim_keys(struct txn_plan *p, const struct parsed_command *call, bool writes)
 {
     uint32_t at = 0;
 
@@ -173,7 +173,7 @@ static void claim_mirrored_keys(struct txn_plan *p, const struct plan_part *part
     }
 }
 
-void txn_plan_claim_all_keys(struct txn_plan *p, const struct plan_client_command *call)
+void txn_plan_claim_all_keys(struct txn_plan *p, const struct parsed_command *call)
 {
     claim_keys(p, call, true);
 }
@@ -225,7 +225,7 @@ static void add_command_to_part(struct txn_plan *p, struct plan_part *part, cons
     buf_put_blob(&part->origins,
                  bytes_of_str(c != p->current_command ? p->current_command->name : ""));
     buf_put_u32(&p->joins, (uint32_t)(part - p->parts));
-    claim_keys(p, &(struct plan_client_command){c, args, n_args}, (c->flags & CF_WRITE) != 0);
+    claim_keys(p, &(struct parsed_command){c, args, n_args}, (c->flags & CF_WRITE) != 0);
     claim_mirrored_keys(p, part, mirror_effects_of_command(c, args));
     /* Treat a read-only script as a write, so that the transaction uses two-phase commit.
      * The script may access undeclared keys, and only a PREPARE detects and refuses
@@ -236,6 +236,7 @@ static void add_command_to_part(struct txn_plan *p, struct plan_part *part, cons
      * that. */
     p->writes |= c->id == COMMAND_FENCE;
     p->has_script |= command_is_script(c);
+    p->publishes |= (c->flags & CF_PUBLISH) != 0;
     p->has_lock_command |= (c->flags & CF_LOCK) != 0 && c->id != COMMAND_FENCE;
     while (!p->writes && (at = command_next_key(c, at, args, n_args)) != 0) {
         const struct forward_watch key = {.key = args[at]};
@@ -366,7 +367,7 @@ bool txn_plan_forward_error(struct reply *client_reply, struct bytes reply)
 }
 
 static void run_planner(struct txn_plan *p, enum join_method how, txn_planner_fn *planner,
-                        const struct plan_client_command *call)
+                        const struct parsed_command *call)
 {
     struct buf client_reply = buf_new(p->server->mem);
 
@@ -386,7 +387,7 @@ static void run_planner(struct txn_plan *p, enum join_method how, txn_planner_fn
     buf_free(&client_reply);
 }
 
-static void plan_select(struct txn_plan *p, const struct plan_client_command *call,
+static void plan_select(struct txn_plan *p, const struct parsed_command *call,
                         struct reply *client_reply)
 {
     const enum error_code o = database_parse_number(call->args[1], &p->database);
@@ -397,7 +398,7 @@ static void plan_select(struct txn_plan *p, const struct plan_client_command *ca
         reply_error(client_reply, error_by_code(o)->text);
 }
 
-static void plan_arity_error(struct txn_plan *p, const struct plan_client_command *call,
+static void plan_arity_error(struct txn_plan *p, const struct parsed_command *call,
                              struct reply *client_reply)
 {
     (void)p;
@@ -448,18 +449,6 @@ static void split_by_key(struct txn_plan *p, const struct command *c, const stru
     }
 }
 
-/* Decodes the client's next command. The argument array is stored in `scratch`. */
-static struct plan_client_command decode_next_command(struct forward *f, struct buf *scratch)
-{
-    const uint32_t n = forward_peek_n_args(f);
-    const struct command *container;
-
-    scratch->len = 0;
-    struct bytes *args = (void *)buf_extend(scratch, n * sizeof *args);
-    forward_next_command(f, args);
-    return (struct plan_client_command){command_find(args, n, &container), args, n};
-}
-
 /* Returns whether any of the client's commands writes or publishes. */
 static bool has_command_with_effect(struct txn_plan *p)
 {
@@ -467,13 +456,13 @@ static bool has_command_with_effect(struct txn_plan *p)
     struct buf scratch = buf_new(p->server->mem);
 
     for (uint32_t i = 0; !p->knows_effects && !p->has_effect && i < p->n_commands; i++)
-        p->has_effect = command_has_effect(decode_next_command(&f, &scratch).command);
+        p->has_effect = command_has_effect(command_decode_next(&f.commands, &scratch).command);
     p->knows_effects = true;
     buf_free(&scratch);
     return p->has_effect;
 }
 
-static void plan_command(struct txn_plan *p, const struct plan_client_command *call)
+static void plan_command(struct txn_plan *p, const struct parsed_command *call)
 {
     const struct command *c = call->command;
     struct group_state *gs;
@@ -570,7 +559,7 @@ enum error_code txn_plan_build(struct txn_plan *p, const struct client_ctx *c)
     p->database = p->first_database;
     for (p->command_index = 0; p->failure == ERROR_NONE && p->command_index < p->n_commands;
          p->command_index++) {
-        const struct plan_client_command call = decode_next_command(&f, &scratch);
+        const struct parsed_command call = command_decode_next(&f.commands, &scratch);
         plan_command(p, &call);
         if (p->caller.len == 0 && command_needs_caller_permissions(call.command)) {
             const struct bytes caller = caller_encode_permissions(p->server, c);
@@ -646,7 +635,7 @@ static bool join_key_replies(enum join_method how, const struct bytes *replies, 
     return true;
 }
 
-static bool join_command_replies(const struct txn_plan *p, const struct plan_client_command *call,
+static bool join_command_replies(const struct txn_plan *p, const struct parsed_command *call,
                                  struct cursor *joins, struct cursor *parts, struct reply *out)
 {
     struct bytes client_reply = {NULL, 0};
@@ -687,7 +676,7 @@ bool txn_plan_join_replies(const struct txn_plan *p, const struct bytes *replies
         parts[i] = cursor_of(replies[i]);
     if (p->is_exec) reply_array(&reply, p->n_commands);
     for (uint32_t i = 0; ok && i < p->n_commands; i++) {
-        const struct plan_client_command call = decode_next_command(&f, &scratch);
+        const struct parsed_command call = command_decode_next(&f.commands, &scratch);
         ok = join_command_replies(p, &call, &joins, parts, &reply);
     }
     buf_free(&scratch);

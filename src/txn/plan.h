@@ -114,7 +114,7 @@ struct txn_plan {
     /* The transaction has a LOCK command. That is refused, because an aborted attempt
      * cannot undo changes to the leader's lock timers. */
     bool has_lock_command;
-    bool has_script;
+    bool has_script, publishes;
     /* The plan needs a reply that has not been fetched yet, so some entry of `parts` has
      * `has_unknown_reply` set. The next attempt only fetches the replies of those shards and
      * prepares nothing. */
@@ -173,17 +173,12 @@ MUST_USE bool txn_plan_join_replies(const struct txn_plan *p, const struct bytes
 
 /* ---- helpers for the planners in move.c, pop.c, streams.c and compute.c ---- */
 
-struct plan_client_command { /* One command of the client. */
-    const struct command *command;
-    const struct bytes *args;
-    uint32_t n_args;
-};
 /* A function of this type adds to the plan the single-shard commands that implement one
  * client command, and writes the client's reply to `client_reply`. If it writes none, the client
  * gets the reply of the last added command. The plan may be made several times. A learned reply is
  * used again if its txn_plan_add_read() has the same arguments, and the same position among the
  * calls for this client command. */
-typedef void txn_planner_fn(struct txn_plan *p, const struct plan_client_command *call,
+typedef void txn_planner_fn(struct txn_plan *p, const struct parsed_command *call,
                             struct reply *client_reply);
 
 #define PLAN_ARGS(...)                                                                             \
@@ -203,7 +198,7 @@ struct bytes txn_plan_add_read(struct txn_plan *p, const char *guess, const stru
  * key. */
 void txn_plan_claim_key(struct txn_plan *p, struct bytes key, bool writes);
 /* Calls txn_plan_claim_key() for a write to each key of the command. */
-void txn_plan_claim_all_keys(struct txn_plan *p, const struct plan_client_command *call);
+void txn_plan_claim_all_keys(struct txn_plan *p, const struct parsed_command *call);
 /* Adds a TXDUMP of `key` that returns at most `elements_max` elements. If `needs_reply`, this works
  * like txn_plan_add_read() without a guess. Otherwise it works like txn_plan_add_command() and
  * returns empty bytes. */

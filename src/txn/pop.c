@@ -8,7 +8,7 @@
  * functions below. So `client_reply`, the reply for the client, initially holds the command's
  * reply for absent keys. The function replaces that reply if the source key exists. */
 
-static void plan_smove(struct txn_plan *p, const struct plan_client_command *call,
+static void plan_smove(struct txn_plan *p, const struct parsed_command *call,
                        struct reply *client_reply)
 {
     const struct bytes source = call->args[1], target = call->args[2], member = call->args[3];
@@ -30,7 +30,7 @@ static void plan_smove(struct txn_plan *p, const struct plan_client_command *cal
     txn_plan_add_command(p, PLAN_ARGS(BYTES_OF("SADD"), target, member));
 }
 
-static void plan_list_move(struct txn_plan *p, const struct plan_client_command *call,
+static void plan_list_move(struct txn_plan *p, const struct parsed_command *call,
                            struct reply *client_reply)
 {
     const struct bytes source = call->args[1], target = call->args[2];
@@ -58,7 +58,7 @@ static void plan_list_move(struct txn_plan *p, const struct plan_client_command 
 
 /* Adds a multi-key pop such as LMPOP to the plan, restricted to the first of its keys
  * that exists. */
-static void plan_multi_key_pop(struct txn_plan *p, const struct plan_client_command *call,
+static void plan_multi_key_pop(struct txn_plan *p, const struct parsed_command *call,
                                struct reply *client_reply)
 {
     /* The longest command has 7 arguments: BLMPOP timeout numkeys key side COUNT
@@ -110,8 +110,7 @@ bool pop_handles_command(const struct command *c)
 
 /* The command first runs on an empty scratch store. That run validates the arguments, so that an
  * invalid argument gets the command's own error text. */
-void pop_plan(struct txn_plan *p, const struct plan_client_command *call,
-              struct reply *client_reply)
+void pop_plan(struct txn_plan *p, const struct parsed_command *call, struct reply *client_reply)
 {
     struct scratch_store *w = scratch_store_new(p->server->mem, p->server->wall);
 

@@ -188,7 +188,6 @@ static void send_reserve_request(struct reserver *r, struct reserve_target *t, u
     const struct txn_plan *p = r->plan;
     const struct plan_part *part = txn_plan_find_part(p, t->group);
     const struct bytes commands = commands_to_read(part);
-    struct request *request = request_new(s, FORWARD_PREPARE, t->group, p->resp);
     const struct forward f = {
         .kind = FORWARD_PREPARE,
         .resp_version = p->resp,
@@ -201,7 +200,7 @@ static void send_reserve_request(struct reserver *r, struct reserve_target *t, u
 
     if (t->reservation_number == 0) t->reservation_number = ++s->route->next_serial;
     store_u64le(t->argument.at, t->reservation_number);
-    forward_encode(&request->body, &f);
+    struct request *request = request_new(s, t->group, &f);
     prepare_header_encode(&request->body, &(struct prepare_header){
                                               .txn.id = reservation_id(t),
                                               .wait_ms = wait_ms,
@@ -210,14 +209,12 @@ static void send_reserve_request(struct reserver *r, struct reserve_target *t, u
                                               .reservation = buf_bytes(&t->argument),
                                           });
     buf_put(&request->body, commands.at, commands.len);
-    request->origin = FROM_SERVER;
     request->routed_meta_version = p->meta_version;
     request->on_done = on_reserve_reply;
     request->ctx = t;
     request->writes = request->may_use_script_sha = true;
     /* Leave time for the shard's reply after the wait. */
     if (wait_ms > 0) request->deadline.ns += server_timeout_ns(s, 1000, 4);
-    request->read = READ_LINEARIZABLE;
     if (part != NULL) request->database = part->database;
     t->read_commands_hash = hash_commands(commands);
     t->is_in_flight = true;

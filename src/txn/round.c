@@ -167,23 +167,19 @@ enum round_result round_tally_votes(const struct txn_round *c,
 void txn_send_decision(struct server *s, struct group_id group, const struct txn_id *id,
                        enum txn_decision end, int64_t commit_ms)
 {
-    struct request *r = request_new(s, FORWARD_RESOLVE, group, 2);
-    const struct forward f = {.kind = FORWARD_RESOLVE, .resp_version = 2, .n_commands = 1};
     const uint8_t digit = (uint8_t)('0' + end);
     struct buf txn = buf_new(s->mem);
     uint8_t time[sizeof(uint64_t)];
 
     store_u64le(time, (uint64_t)commit_ms);
-    forward_encode(&r->body, &f);
     txn_encode(&txn, &(struct txn){.id = *id});
-    forward_put_command(&r->body,
-                        (struct bytes[]){buf_bytes(&txn), {&digit, 1}, {time, sizeof time}},
-                        commit_ms != 0 ? 3 : 2);
+    struct request *r = request_new_command(
+        s, group, (struct forward){.kind = FORWARD_RESOLVE},
+        (struct bytes[]){buf_bytes(&txn), {&digit, 1}, {time, sizeof time}},
+        commit_ms != 0 ? 3 : 2);
     buf_free(&txn);
-    r->origin = FROM_SERVER;
     /* The request is idempotent, so it may be resent like a read after a lost
      * connection. */
     r->reads_only = true;
-    r->read = READ_LINEARIZABLE;
     request_submit(s, r);
 }

@@ -64,8 +64,7 @@ static uint32_t first_failing_stream(struct txn_plan *p, const struct bytes *arg
 /* If reading one stream will return an error, only that stream is read. The client gets
  * only the error, so XREADGROUP on the other streams would mark entries as delivered that
  * the client never sees. */
-void streams_plan(struct txn_plan *p, const struct plan_client_command *call,
-                  struct reply *client_reply)
+void streams_plan(struct txn_plan *p, const struct parsed_command *call, struct reply *client_reply)
 {
     const uint32_t keys = command_next_key(call->command, 0, call->args, call->n_args);
     const uint32_t n = (call->n_args - keys) / 2;

@@ -153,9 +153,15 @@ static bool get_count(struct cursor *in, uint32_t max, uint32_t *out)
     return true;
 }
 
-static bool get_watch(struct cursor *in, struct forward_watch *out)
+bool forward_get_watch(struct cursor *in, struct forward_watch *out)
 {
     return get_blob(in, &out->key) && get_u64(in, &out->last_change.v);
+}
+
+bool forward_get_n_args(struct cursor *in, uint32_t *n_args)
+{
+    return get_count(in, FORWARD_ARGS_MAX, n_args) && *n_args > 0 &&
+           *n_args <= cursor_remaining(in);
 }
 
 static bool skip_command(struct cursor *in)
@@ -163,7 +169,7 @@ static bool skip_command(struct cursor *in)
     struct bytes arg;
     uint32_t n_args;
 
-    if (!get_count(in, FORWARD_ARGS_MAX, &n_args) || n_args == 0) return false;
+    if (!forward_get_n_args(in, &n_args)) return false;
     for (uint32_t i = 0; i < n_args; i++)
         if (!get_blob(in, &arg)) return false;
     return true;
@@ -203,17 +209,21 @@ static bool get_header(struct cursor *in, struct forward *f)
     return is_valid_header(f);
 }
 
+bool forward_decode_header(struct bytes in, struct forward *out)
+{
+    *out = (struct forward){.watches = cursor_of(in)};
+    return get_header(&out->watches, out);
+}
+
 bool forward_decode(struct bytes in, struct forward *out)
 {
-    struct cursor c = cursor_of(in);
     struct forward_watch watch;
-    struct forward f = {0};
+    struct forward f;
 
-    if (!get_header(&c, &f)) return false;
-
-    f.watches = c;
+    if (!forward_decode_header(in, &f)) return false;
+    struct cursor c = f.watches;
     for (uint32_t i = 0; i < f.n_watches; i++)
-        if (!get_watch(&c, &watch)) return false;
+        if (!forward_get_watch(&c, &watch)) return false;
     f.watches.end = c.at;
 
     f.commands = c;
@@ -227,7 +237,7 @@ bool forward_decode(struct bytes in, struct forward *out)
 
 void forward_next_watch(struct forward *f, struct forward_watch *out)
 {
-    check(get_watch(&f->watches, out)); /* forward_decode() has validated the input. */
+    check(forward_get_watch(&f->watches, out)); /* forward_decode() has validated the input. */
 }
 
 uint32_t forward_peek_n_args(const struct forward *f)

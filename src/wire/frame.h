@@ -413,6 +413,12 @@ void forward_set_flow(uint8_t *body, struct forward_flow flow);
 /* Decodes a forwarded request. Returns false if the request is malformed. Validates the
  * whole body, so the forward_next_*() functions cannot fail. */
 MUST_USE bool forward_decode(struct bytes in, struct forward *out);
+/* Decodes only the header. `out->watches` then holds the rest of the body, which is not validated,
+ * and `out->commands` is empty. The two functions below read that rest. */
+MUST_USE bool forward_decode_header(struct bytes in, struct forward *out);
+MUST_USE bool forward_get_watch(struct cursor *in, struct forward_watch *out);
+/* Reads the number of a command's arguments, which follow as blobs. */
+MUST_USE bool forward_get_n_args(struct cursor *in, uint32_t *n_args);
 /* Reads the next watched key of a decoded request. */
 void forward_next_watch(struct forward *f, struct forward_watch *out);
 /* Returns the number of arguments of the next command, without consuming the command. */

@@ -128,6 +128,7 @@ unit_tests = [
     ['route/stats/gather', ['route/stats/gather_test.c']],
     ['route/request_queue', ['route/request_queue_test.c']],
     ['route/reroute', ['route/reroute_test.c']],
+    ['route/request_body', ['route/request_body_test.c']],
     ['route/peer_texts', ['route/peer_texts_test.c']],
     ['route/task', ['route/task_test.c']],
     ['admin/health', ['meta/meta_world.c', 'admin/health_test.c']],

@@ -81,10 +81,11 @@ static void record_replica_status(const struct server *s, struct checked_shard *
     r->has_replied = true;
 }
 
-static void deliver_status_to_tasks(const struct server *s, struct task *list,
+static void deliver_status_to_tasks(const struct server *s, const struct dlist *list,
                                     struct server_id from, const struct integrity_message *m)
 {
-    for (struct task *t = list; t != NULL; t = t->next) {
+    for (struct dlist_link *link = list->first; link != NULL; link = link->next) {
+        struct task *t = CONTAINER_OF(link, struct task, link);
         for (uint32_t i = 0; t->kind == &keyspace_check_kind && i < CONCURRENT_SHARDS_MAX; i++) {
             struct checked_shard *c = ((struct keyspace_check_task *)(void *)t)->shards[i];
             for (uint32_t k = 0; c != NULL && c->id == m->id && k < c->n_replicas; k++)
@@ -97,8 +98,8 @@ static void deliver_status_to_tasks(const struct server *s, struct task *list,
 static void on_replica_status(struct server *s, struct server_id from,
                               const struct integrity_message *m)
 {
-    deliver_status_to_tasks(s, s->route->tasks.polling.first, from, m);
-    deliver_status_to_tasks(s, s->route->tasks.runnable.first, from, m);
+    deliver_status_to_tasks(s, &s->route->tasks.polling, from, m);
+    deliver_status_to_tasks(s, &s->route->tasks.runnable, from, m);
 }
 
 /* ---- one shard ---- */

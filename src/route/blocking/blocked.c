@@ -142,19 +142,22 @@ static void detach_subrequest_from_shard(struct server *s, struct blocked_subreq
  * false if the keys are now in different shards. */
 static bool reroute_subrequest(struct server *s, struct blocked_subrequest *sub)
 {
-    const struct forward f = {.n_commands = 1, .commands = cursor_of(buf_bytes(&sub->command))};
-    struct group_id group = sub->shard->gs->group;
-    struct decoded_request d;
+    struct cursor in = cursor_of(buf_bytes(&sub->command));
+    struct buf scratch = buf_new(s->mem);
+    const struct meta_keyspace *keyspace;
+    struct group_state *gs;
+    enum error_code error;
 
     if (sub->routed_meta_version == s->meta.version) return true;
-    const bool in_one_shard = request_decode(s, f, &d) &&
-                              request_find_group_of_keys(s, sub->parent->database, &d, &group);
-    decoded_request_free(s, &d);
-    if (!in_one_shard) return false;
+    const struct parsed_command call = command_decode_next(&in, &scratch);
+    const bool has_shard = request_find_shard(s, sub->parent->database, call.command, call.args,
+                                              call.n_args, &gs, &keyspace, &error);
+    buf_free(&scratch);
+    if (error == ERROR_CROSSSLOT) return false;
     sub->routed_meta_version = s->meta.version;
-    if (group.v != sub->shard->gs->group.v) {
+    if (has_shard && gs != sub->shard->gs) {
         detach_subrequest_from_shard(s, sub);
-        attach_subrequest_to_shard(s, sub, group);
+        attach_subrequest_to_shard(s, sub, gs->group);
     }
     return true;
 }
@@ -302,13 +305,10 @@ struct client_ctx *blocked_client_of_request(const struct request *r)
 static struct request *new_block_request(struct server *s, const struct blocked_shard *shard,
                                          struct forward head, uint8_t flags, uint64_t number)
 {
-    struct request *r = request_new(s, FORWARD_BLOCK, shard->gs->group, head.resp_version);
-
     head.kind = FORWARD_BLOCK;
     head.n_watches = 1;
-    forward_encode(&r->body, &head);
+    struct request *r = request_new(s, shard->gs->group, &head);
     forward_put_watch(&r->body, &(struct forward_watch){{&flags, 1}, {number}});
-    r->origin = FROM_SERVER;
     return r;
 }
 
@@ -544,24 +544,21 @@ static bool split_if_cross_shard(struct server *s, struct blocked_command *b)
 {
     struct client_ctx *c = b->reply->client_ctx;
     struct group_state *gs;
-    struct decoded_request d;
+    struct buf scratch = buf_new(s->mem);
 
     if (b->n_subrequests > 1 || !b->parsed.is_pop || reroute_subrequest(s, b->subrequests))
         return false;
-    const struct forward f = {.n_commands = 1,
-                              .commands = cursor_of(buf_bytes(&b->subrequests->command))};
-    const bool is_decoded = request_decode(s, f, &d);
+    struct cursor in = cursor_of(buf_bytes(&b->subrequests->command));
     struct blocking_call call = b->parsed;
-    call.args = d.all_args;
-    const uint32_t n_subrequests = is_decoded && !has_too_many_keys(&call)
-                                       ? count_subrequests(s, c, &call, &gs)
-                                       : 0;
+    call.args = command_decode_next(&in, &scratch).args;
+    const uint32_t n_subrequests = has_too_many_keys(&call) ? 0
+                                                            : count_subrequests(s, c, &call, &gs);
     if (n_subrequests > 0) {
         c->blocked = new_blocked_command(s, b->reply, &call, n_subrequests, b->timeout_node.key);
         c->blocked->timed_out = b->timed_out;
         mark_runnable(s, c->blocked);
     }
-    decoded_request_free(s, &d);
+    buf_free(&scratch);
     if (n_subrequests > 0) free_blocked_command(s, b);
     return n_subrequests > 0;
 }
@@ -623,9 +620,9 @@ void blocked_recheck_permissions(struct server *s, struct client_ctx *c)
 
     for (uint32_t i = 0; b != NULL && b->unblock_reason == UNBLOCK_NONE && i < b->n_subrequests;
          i++) {
-        const struct forward f = {.n_commands = 1,
-                                  .commands = cursor_of(buf_bytes(&b->subrequests[i].command))};
-        if (!authorize_encoded_commands(s, c, f, &(struct reply){&b->denial, b->resp}))
+        const struct cursor command = cursor_of(buf_bytes(&b->subrequests[i].command));
+        if (!authorize_encoded_commands(s, c, ACL_LOG_TOPLEVEL, command,
+                                        &(struct reply){&b->denial, b->resp}))
             blocked_unblock_client(s, c, UNBLOCK_DENIED);
     }
 }
@@ -681,16 +678,9 @@ static void renew_lease_if_needed(struct server *s, struct blocked_shard *shard)
     request_submit(s, r);
 }
 
-static void detach_request_callback(struct request *r)
-{
-    if (r == NULL) return;
-    r->on_done = NULL;
-    r->ctx = NULL;
-}
-
 static void free_blocked_shard(struct server *s, struct blocked_shard *shard)
 {
-    detach_request_callback(shard->renewal);
+    request_cancel_callback(shard->renewal);
     shard->gs->route->blocked = NULL;
     dlist_remove(&s->route->blocked.shards, &shard->link);
     mem_free(s->mem, shard, sizeof *shard);
@@ -795,7 +785,7 @@ void blocked_free(struct server *s)
 
     for (struct heap_node *end; (end = heap_min(&commands->timeouts)) != NULL;) {
         struct blocked_command *b = CONTAINER_OF(end, struct blocked_command, timeout_node);
-        detach_request_callback(b->in_flight);
+        request_cancel_callback(b->in_flight);
         resume_client(s, b);
         if (b->reply->client_ctx == NULL) pending_reply_free(s, b->reply);
         free_blocked_command(s, b);

@@ -7,19 +7,10 @@
 #include "meta/reshard.h"
 #include "route/request/request_wait.h"
 
-/* Number of arguments in the longest form of the command: "LOCK ACQUIRE name ttl-ms OWNER
- * id WAIT ms". */
-enum { LOCK_ACQUIRE_ARGS_MAX = 8 };
-
 static struct request *new_undo_request(struct server *s, struct group_id group,
                                         const struct bytes *args, uint32_t n_args)
 {
-    const struct forward head = {.kind = FORWARD_COMMANDS, .resp_version = 2, .n_commands = 1};
-    struct request *r = request_new(s, FORWARD_COMMANDS, group, 2);
-
-    forward_encode(&r->body, &head);
-    forward_put_command(&r->body, args, n_args);
-    r->origin = FROM_SERVER;
+    struct request *r = request_new_command(s, group, (struct forward){0}, args, n_args);
     r->writes = true;
     /* The key may have moved to another shard since the pop or the LOCK ACQUIRE. Version 0 makes
      * the server route the request again. */
@@ -39,20 +30,12 @@ static bool has_owner_option(const struct bytes *args, uint32_t n_args)
     return false;
 }
 
-void undo_lock_acquire(struct server *s, const struct request *r, struct bytes reply)
+void undo_lock_acquire(struct server *s, struct request *r, struct bytes reply)
 {
-    struct bytes args[LOCK_ACQUIRE_ARGS_MAX];
-    const struct command *container;
-    struct forward f;
-
-    if (reply.len < 4 || reply.at[0] != ':') return;
-    if (!forward_decode(buf_bytes(&r->body), &f) || f.kind != FORWARD_COMMANDS) return;
-    const uint32_t n_args = forward_peek_n_args(&f);
-    if (n_args > LOCK_ACQUIRE_ARGS_MAX) return;
-    forward_next_command(&f, args);
-    const struct command *command = command_find(args, n_args, &container);
-    if (command == NULL || command->id != COMMAND_LOCK_ACQUIRE || has_owner_option(args, n_args))
-        return;
+    if (reply.len < 4 || reply.at[0] != ':' || r->kind != FORWARD_COMMANDS) return;
+    const struct decoded_request *d = request_decode(r);
+    const struct bytes *args = d->args[0];
+    if (d->commands[0]->id != COMMAND_LOCK_ACQUIRE || has_owner_option(args, d->n_args[0])) return;
 
     /* Strip the ':' and the CRLF from the integer reply. */
     const struct bytes token = {reply.at + 1, reply.len - 3};

@@ -496,7 +496,6 @@ struct try_context {
     uint64_t ticket;
     uint8_t flags;
     struct blocking_call parsed;
-    struct bytes *args; /* The arguments that `parsed` points into. */
     struct shard_request request;
     struct reply reply;
     struct shard_reply_condition *condition;
@@ -615,14 +614,18 @@ static enum shard_refusal enqueue_stream_reader(struct server *s, struct try_con
     if (t->parsed.command->flags & CF_WRITE) return enqueue_waiter(s, t, false);
 
     const struct blocking_context context = make_blocking_context(s, t->gs, false);
-    struct buf ids = buf_new(s->mem);
+    struct buf ids = buf_new(s->mem), copy = buf_new(s->mem);
+    buf_put(&copy, t->parsed.args, t->parsed.n_args * sizeof *t->parsed.args);
+    struct bytes *args = (void *)copy.at;
+    t->parsed.args = args;
     if (!MUTATED(s->config.mutant == MUTANT_waiter_unpinned))
-        blocking_resolve_last_ids(&context, &t->parsed, t->args, &ids);
+        blocking_resolve_last_ids(&context, &t->parsed, args, &ids);
     refusal = enqueue_waiter(s, t, false);
     forward_encode(out,
                    &(struct forward){.kind = FORWARD_BLOCK, .resp_version = 2, .n_commands = 1});
-    forward_put_command(out, t->args, t->parsed.n_args);
+    forward_put_command(out, args, t->parsed.n_args);
     buf_free(&ids);
+    buf_free(&copy);
     return refusal;
 }
 
@@ -709,46 +712,36 @@ static void handle_lease_renewal(struct server *s, struct try_context *t, const 
 static bool parse_try(const struct server *s, const struct decoded_request *d,
                       struct try_context *t)
 {
-    if (d->n_watches != 1 || d->watches->key.len != 1) return false;
+    if (!d->is_valid || d->header.n_watches != 1 || d->watches->key.len != 1) return false;
     if (d->n_commands != 1) return d->n_commands == 0;
     t->ticket = d->watches->change.v;
     t->flags = d->watches->key.at[0];
-    t->args = d->all_args;
     t->parsed = (struct blocking_call){
-        .command = d->commands[0], .args = d->all_args, .n_args = d->n_all_args};
+        .command = d->commands[0], .args = d->args[0], .n_args = d->n_args[0]};
     return blocking_parse(&t->parsed, s->wall, s->mem);
 }
 
 enum shard_refusal evaluate_blocking_request(struct server *s, struct group_state *gs,
-                                             struct request *r, struct forward f,
-                                             struct shard_position position,
-                                             struct pending_reply *a,
+                                             struct request *r, struct pending_reply *a,
                                              struct shard_reply_condition *condition)
 {
     struct try_context t = {.gs = gs, .reply = {&a->bytes, r->resp}, .condition = condition};
-    enum shard_refusal refusal = SHARD_ACCEPTED;
-    struct decoded_request d;
+    const struct decoded_request *d = request_decode(r);
+    const struct bytes command = {d->header.commands.at, cursor_remaining(&d->header.commands)};
 
-    if (!request_decode(s, f, &d) || !parse_try(s, &d, &t)) {
+    if (!parse_try(s, d, &t)) {
         reply_error(&t.reply, error_by_code(ERROR_SYNTAX)->text);
-    } else if (d.n_commands == 0) {
-        t.lease = lease_renew(s, gs, r);
-        handle_lease_renewal(s, &t, r, d.watches->change.v);
-    } else {
-        const struct bytes encoded_commands = {f.commands.at, cursor_remaining(&f.commands)};
-        struct decoded_request command = d;
-        command.n_watches = 0;
-        t.lease = lease_renew(s, gs, r);
-        t.request = request_to_shard_request(s, &command, r);
-        t.request.position = position;
-        t.request.borrowed_block = NULL;
-        t.request.request_id = f.dedup_id;
-        t.request.txn_fingerprint = f.dedup_id.len > 0 ? hash64_seed(encoded_commands, r->resp) : 0;
-        refusal = request_keys_belong_to_group(s, r->group, &command) ? evaluate_try(s, &t)
-                                                                      : SHARD_PREFIX_CLOSED;
+        return SHARD_ACCEPTED;
     }
-    decoded_request_free(s, &d);
-    return refusal;
+    t.lease = lease_renew(s, gs, r);
+    if (d->n_commands == 0) {
+        handle_lease_renewal(s, &t, r, d->watches->change.v);
+        return SHARD_ACCEPTED;
+    }
+    t.request = request_to_shard_request(s, r);
+    t.request.borrowed_block = t.request.arrays_block = NULL;
+    t.request.txn_fingerprint = t.request.request_id.len > 0 ? hash64_seed(command, r->resp) : 0;
+    return request_keys_belong_to_group(s, r) ? evaluate_try(s, &t) : SHARD_PREFIX_CLOSED;
 }
 
 /* ---- timeouts ---- */

@@ -73,9 +73,7 @@ struct waiters {
  * server's lease. Writes the reply into `a`, sets `condition` and returns SHARD_ACCEPTED, or
  * returns the reason why the shard refuses the request. */
 enum shard_refusal evaluate_blocking_request(struct server *s, struct group_state *gs,
-                                             struct request *r, struct forward f,
-                                             struct shard_position position,
-                                             struct pending_reply *a,
+                                             struct request *r, struct pending_reply *a,
                                              struct shard_reply_condition *condition);
 /* Returns whether the new command `b` can pop an element immediately without overtaking a
  * command that is already blocked on the key. Commands pop in order of arrival (W1 at the

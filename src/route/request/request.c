@@ -25,13 +25,6 @@
 #include "shard/position.h"
 #include "shard/relog/relog.h"
 
-static struct shard_position required_position(const struct request *r)
-{
-    if (r->origin == FROM_PEER || r->position.index.v != 0) return r->position;
-    const struct client_ctx *c = request_result_client(r);
-    return c == NULL ? (struct shard_position){0} : client_required_position(c, r->group);
-}
-
 /* ---- evaluation at the leader ---- */
 
 /* Returns whether the request is for a MODE paxos shard. There a read is evaluated again
@@ -50,19 +43,15 @@ static struct pending_reply *pending_reply_for_evaluation(struct server *s, stru
                : pending_reply_new_for_request(s, r);
 }
 
-static enum shard_refusal evaluate_wait(struct server *s, struct group_state *gs, struct request *r,
-                                        struct forward f)
+static enum shard_refusal evaluate_wait(struct server *s, struct group_state *gs, struct request *r)
 {
-    if (!shard_is_ready_leader(gs->shard)) return SHARD_NOT_LEADER;
-    const struct shard_position write_position = required_position(r);
-    struct forward_watch w;
-    struct bytes args[3];
+    const struct decoded_request *d = request_decode(r);
+    const struct shard_position write_position = request_required_position(r);
     int64_t n_acks = 0, ms = 0;
-    if (f.n_watches != 1 || f.n_commands != 1) return SHARD_NOT_LEADER;
-    forward_next_watch(&f, &w);
-    if (forward_peek_n_args(&f) != 3) return SHARD_NOT_LEADER;
-    forward_next_command(&f, args);
-    if (!parse_i64(args[1], &n_acks) || !parse_i64(args[2], &ms)) return SHARD_NOT_LEADER;
+
+    if (!shard_is_ready_leader(gs->shard) || d->n_parameters != 3 ||
+        !parse_i64(d->parameters[1], &n_acks) || !parse_i64(d->parameters[2], &ms))
+        return SHARD_NOT_LEADER;
 
     /* After a failover, the log may have a different entry at the write's index. Replicas
      * of that entry must not be counted, so check that the write is still in the log. */
@@ -97,19 +86,18 @@ bool request_finish_if_transfer_ended(struct server *s, const struct group_state
     const bool ended = leader_transfer_check_progress(s, gs, r->destination.server,
                                                       r->destination.term,
                                                       &reply) == LEADER_TRANSFER_ENDED;
-    const struct forward_reply done = {.status = FORWARD_DONE, .bytes = buf_bytes(&bytes)};
 
-    if (ended) request_finish(s, r, &done, ERROR_NONE);
+    if (ended) request_finish_with_bytes(s, r, buf_bytes(&bytes));
     buf_free(&bytes);
     return ended;
 }
 
 static enum shard_refusal evaluate_leader_transfer(struct server *s, struct group_state *gs,
-                                                   struct request *r, struct forward f)
+                                                   struct request *r)
 {
     struct server_id to;
 
-    if (!shard_is_ready_leader(gs->shard) || !leader_transfer_parse_target(f, &to))
+    if (!shard_is_ready_leader(gs->shard) || !leader_transfer_parse_target(request_decode(r), &to))
         return SHARD_NOT_LEADER;
     if (to.v != s->identity.server.v) shard_transfer_leadership(gs->shard, to, s->now);
     group_state_mark_dirty(s, gs);
@@ -212,7 +200,7 @@ static bool finish_if_refusal_is_final(struct server *s, struct request *r,
                                        enum shard_refusal refusal)
 {
     if (refusal == SHARD_DISK_FULL && should_await_disk_failover(s, r)) return false;
-    if (refusal == SHARD_BEHIND && position_origin_is_lost(s, r, required_position(r)))
+    if (refusal == SHARD_BEHIND && position_origin_is_lost(s, r, request_required_position(r)))
         refusal = SHARD_POSITION_LOST;
     refusal = limit_eviction_wait(s, r, refusal);
     const bool throttled = refusal == SHARD_THROTTLED || refusal == SHARD_AWAITS_MEMORY ||
@@ -220,6 +208,8 @@ static bool finish_if_refusal_is_final(struct server *s, struct request *r,
     const enum error_code error = throttled ? throttle_on_request_delayed(s, r, refusal)
                                             : request_error_for_refusal(s, refusal);
 
+    /* Memory may be short. A large request stays prepared, or it would be retried without pause. */
+    if (throttled && r->decoded != NULL && !r->decoded->is_large) request_discard_decoded(r);
     if (error == ERROR_OOM || error == ERROR_OOM_VALUE)
         keyspace_stats_of_group(s, r->group)->shards.evict_refusals++;
     r->replica_read.is_stale = refusal == SHARD_BEHIND;
@@ -245,19 +235,12 @@ static void wait_for_resource(struct server *s, const struct group_state *gs, st
     heap_set(&s->route->timers, &r->timer, r->deadline.ns);
 }
 
-void request_save_body(struct request *r, const struct forward *f)
-{
-    if (r->body.len > 0) return;
-    forward_encode(&r->body, f);
-    forward_put_watches_and_commands(&r->body, f);
-}
-
 /* Handles a request whose keys the shard does not serve now (cutover.h). Returns true if
  * the request was finished or returned to its sender, and false if it waits. */
 static bool handle_moving_keys(struct server *s, struct group_state *gs, struct request *r,
-                               struct forward f, enum shard_refusal *refusal)
+                               enum shard_refusal *refusal)
 {
-    *refusal = cutover_handle_refusal(s, r, f);
+    *refusal = cutover_handle_refusal(s, r);
     r->wait.keys_are_moving = true;
     if (*refusal == SHARD_PREFIX_CLOSED && r->origin == FROM_PEER)
         cutover_return_to_sender(s, gs, r);
@@ -268,44 +251,34 @@ static bool handle_moving_keys(struct server *s, struct group_state *gs, struct 
     return true;
 }
 
-bool request_evaluate(struct server *s, struct group_state *gs, struct request *r, struct forward f,
+bool request_evaluate(struct server *s, struct group_state *gs, struct request *r,
                       enum shard_refusal *refusal)
 {
     r->wait.keys_are_moving = false;
     if (reply_flow_defer_if_run_ended(s, r)) return true;
-    if (request_database_was_swapped(s, r)) return handle_moving_keys(s, gs, r, f, refusal);
+    if (request_database_was_swapped(s, r)) return handle_moving_keys(s, gs, r, refusal);
     if (UNLIKELY(s->route->awaits_subscriptions) && r->group.v != META_GROUP) {
         *refusal = SHARD_BUSY;
         return false;
     }
     if (r->kind == FORWARD_WAIT || r->kind == FORWARD_TRANSFER_LEADER) {
-        *refusal = r->kind == FORWARD_WAIT ? evaluate_wait(s, gs, r, f)
-                                           : evaluate_leader_transfer(s, gs, r, f);
+        *refusal = r->kind == FORWARD_WAIT ? evaluate_wait(s, gs, r)
+                                           : evaluate_leader_transfer(s, gs, r);
         return *refusal == SHARD_ACCEPTED || finish_if_refusal_is_final(s, r, *refusal);
     }
     struct pending_reply *a = pending_reply_for_evaluation(s, r);
     struct shard_reply_condition condition = {0};
     switch (r->kind) {
     case FORWARD_COMMANDS:
-    case FORWARD_EXEC:
-        *refusal = evaluate_commands(s, gs, r, f, required_position(r), a, &condition);
-        break;
-    case FORWARD_WATCH:
-        *refusal = evaluate_watch(s, gs, r, f, required_position(r), a, &condition);
-        break;
-    case FORWARD_META: *refusal = evaluate_meta_request(s, gs, r, f, a, &condition); break;
-    case FORWARD_PREPARE:
-        *refusal = evaluate_txn_prepare(s, gs, r, f, required_position(r), a, &condition);
-        break;
-    case FORWARD_TXN_READ:
-        *refusal = evaluate_txn_read(s, gs, r, f, required_position(r), a, &condition);
-        break;
-    case FORWARD_BLOCK:
-        *refusal = evaluate_blocking_request(s, gs, r, f, required_position(r), a, &condition);
-        break;
-    case FORWARD_RESOLVE: *refusal = evaluate_txn_resolve(gs, r, f, a, &condition); break;
-    case FORWARD_TXN_STATUS: *refusal = evaluate_txn_status(s, gs, f, a, &condition); break;
-    case FORWARD_POSITIONS: *refusal = evaluate_source_positions(s, gs, r, f, &condition); break;
+    case FORWARD_EXEC: *refusal = evaluate_commands(s, gs, r, a, &condition); break;
+    case FORWARD_WATCH: *refusal = evaluate_watch(s, gs, r, a, &condition); break;
+    case FORWARD_META: *refusal = evaluate_meta_request(s, gs, r, a, &condition); break;
+    case FORWARD_PREPARE: *refusal = evaluate_txn_prepare(s, gs, r, a, &condition); break;
+    case FORWARD_TXN_READ: *refusal = evaluate_txn_read(s, gs, r, a, &condition); break;
+    case FORWARD_BLOCK: *refusal = evaluate_blocking_request(s, gs, r, a, &condition); break;
+    case FORWARD_RESOLVE: *refusal = evaluate_txn_resolve(gs, r, a, &condition); break;
+    case FORWARD_TXN_STATUS: *refusal = evaluate_txn_status(s, gs, r, a, &condition); break;
+    case FORWARD_POSITIONS: *refusal = evaluate_source_positions(s, gs, r, &condition); break;
     case FORWARD_WAIT:
     case FORWARD_TRANSFER_LEADER:
     case FORWARD_KIND_END: check(false);
@@ -318,7 +291,7 @@ bool request_evaluate(struct server *s, struct group_state *gs, struct request *
         if (r->reply_flow.is_undone)
             return reply_flow_withhold_undone_write(s, r) == REPLY_DEFERRED;
         if (*refusal == SHARD_PREFIX_CLOSED || *refusal == SHARD_SEALED)
-            return handle_moving_keys(s, gs, r, f, refusal);
+            return handle_moving_keys(s, gs, r, refusal);
         if (*refusal == SHARD_AWAITS_LOCK && r->origin == FROM_PEER &&
             s->route->departure.number != 0) {
             request_refuse_to_peer(s, gs, r, FORWARD_REFUSED);
@@ -355,7 +328,6 @@ bool request_evaluate(struct server *s, struct group_state *gs, struct request *
         r->destination.term = shard_term(gs->shard);
         r->destination.conn.v = PAXOS_READ_CONN_ID;
         r->paxos.evaluated_too_early = false;
-        request_save_body(r, &f);
         request_enter_state(s, r, REQUEST_CONFIRMING_READ);
     } else {
         request_enter_state(s, r, REQUEST_AWAITING_CONDITION);
@@ -463,21 +435,13 @@ bool request_target_still_leads(struct server *s, struct group_state *gs, const 
            term.v == r->destination.term.v;
 }
 
-/* Moves the request's body into a reference-counted block, unless it is in one. */
-static void move_body_to_block(struct request *r)
-{
-    if (r->body_block != NULL) return;
-    r->body_block = block_from_buf(&r->body);
-    r->body = r->body_block->bytes;
-}
-
 /* Returns the log position that the server executing `r` must have reached. Even without SESSION, a
  * follower must have everything that the client has seen, or it could return older data. */
 static struct shard_position position_to_send(const struct request *r)
 {
     const struct client_ctx *c = request_result_client(r);
 
-    if (r->destination.term.v != NEARBY_TERM || c == NULL) return required_position(r);
+    if (r->destination.term.v != NEARBY_TERM || c == NULL) return request_required_position(r);
     return client_seen_position(c, r->group);
 }
 
@@ -498,7 +462,7 @@ static void send_request_body(struct server *s, struct request *r, struct buf *o
         peer_message_end(s, r->destination.server, start);
         return;
     }
-    move_body_to_block(r);
+    request_share_body(r);
     const struct external_section rest = {
         .block = r->body_block,
         .block_offset = FORWARD_TARGET_BYTES,
@@ -528,8 +492,8 @@ static struct server_id find_import_replica(const struct server *s, const struct
     if (r->kind != FORWARD_COMMANDS && r->kind != FORWARD_EXEC) return none;
     if (MUTATED(s->config.mutant == MUTANT_mirror_any_replica)) return none;
     const struct server_id replica = site_mirror_import_replica(&s->meta, r->group);
-    return replica.v != 0 && forward_decode(buf_bytes(&r->body), &f) && f.is_import ? replica
-                                                                                    : none;
+    return replica.v != 0 && forward_decode_header(buf_bytes(&r->body), &f) && f.is_import ? replica
+                                                                                           : none;
 }
 
 /* Returns the only server that may execute the next attempt of `r`, or 0 for the usual choice. */
@@ -561,7 +525,7 @@ static struct server_id choose_forward_target(struct server *s, struct group_sta
                                               const struct request *r, struct term *term)
 {
     const struct server_id leader = presumed_leader(s, gs, term);
-    const struct shard_position seen = required_position(r);
+    const struct shard_position seen = request_required_position(r);
     const struct server_id site = position_origin_server(&seen);
 
     if (site.v == 0 || site.v == leader.v || r->destination.server.v != 0) return leader;
@@ -634,21 +598,14 @@ static bool replica_can_read(const struct group_state *gs)
            shard_leader(gs->shard).v != 0;
 }
 
-bool request_reads_expired_key(struct server *s, struct group_state *gs, const struct request *r)
+bool request_reads_expired_key(struct server *s, struct group_state *gs, struct request *r)
 {
-    struct forward f;
-    struct decoded_request d;
     struct wall_time first_expiry;
     if (MUTATED(s->config.mutant == MUTANT_follower_expires)) return false;
     if (!store_next_expiry_time(shard_store(gs->shard), &first_expiry)) return false;
-    if (first_expiry.ms >= s->wall.ms || !forward_decode(buf_bytes(&r->body), &f)) return false;
-    bool reads_expired = false;
-    if (request_decode(s, f, &d)) {
-        const struct shard_request q = request_to_shard_request(s, &d, r);
-        reads_expired = shard_request_has_expired_key(gs->shard, &q);
-    }
-    decoded_request_free(s, &d);
-    return reads_expired;
+    if (first_expiry.ms >= s->wall.ms) return false;
+    const struct shard_request q = request_to_shard_request(s, r);
+    return shard_request_has_expired_key(gs->shard, &q);
 }
 
 enum shard_position_state request_check_replica_position(struct server *s,
@@ -673,23 +630,20 @@ enum shard_position_state request_check_replica_position(struct server *s,
 
 bool request_read_local_replica(struct server *s, struct group_state *gs, struct request *r)
 {
-    struct forward f;
-    const bool ok = forward_decode(buf_bytes(&r->body), &f);
-    check(ok);
-    struct decoded_request d;
+    const struct decoded_request *d = request_decode(r);
     struct buf bytes = buf_new(s->mem);
     struct reply reply = {&bytes, r->resp};
     bool was_served = true;
     struct external_section external = {0};
     r->fetch.tag = 0;
-    if (request_decode(s, f, &d)) {
-        struct shard_request q = request_to_shard_request(s, &d, r);
+    if (d->is_valid) {
+        struct shard_request q = request_to_shard_request(s, r);
         if (r->origin == FROM_CLIENT || r->origin == FROM_PEER) q.external = &external;
         q.verification = &r->verification;
         q.fetch = &r->fetch;
         q.may_run_in_steps = shard_has_capability(gs->shard, CAPABILITY_LEADER) &&
                              request_local_leader_term(gs).v == 0;
-        was_served = !request_predates_adoption(&s->meta, r->group, &d) &&
+        was_served = !request_predates_adoption(&s->meta, r->group, d) &&
                      shard_read_locally(gs->shard, &q, &reply);
         /* The read may need a large value from disk, so schedule the shard to do its
          * pending work at the end of this event loop iteration. */
@@ -697,7 +651,6 @@ bool request_read_local_replica(struct server *s, struct group_state *gs, struct
     } else {
         reply_error(&reply, "ERR cannot execute the command: this server could not decode it");
     }
-    decoded_request_free(s, &d);
     const struct shard_position seen = shard_position_at(gs->shard, shard_visible_index(gs->shard));
     const struct forward_reply done = {.status = FORWARD_DONE,
                                        .bytes = buf_bytes(&bytes),
@@ -711,7 +664,7 @@ bool request_read_local_replica(struct server *s, struct group_state *gs, struct
         value_wait_begin_read(s, r);
     } else if (was_served && !reply_flow_withhold_follower_read(s, r, &done)) {
         route_publish_outbox(s);
-        request_finish(s, r, &done, ERROR_NONE);
+        request_finish_with_buf(s, r, &bytes, done);
     }
     external_section_release(&external);
     buf_free(&bytes);
@@ -852,13 +805,8 @@ void request_discover_leader(struct server *s, struct group_id group)
         return;
     gs->route->leader_discovery_at = s->now;
     gs->route->is_discovering_leader = true;
-    struct request *r = request_new(s, FORWARD_WATCH, group, 2);
-    const struct forward f = {.kind = FORWARD_WATCH, .resp_version = 2};
-    forward_encode(&r->body, &f);
-    r->origin = FROM_SERVER;
+    struct request *r = request_new_leader_check(s, group);
     r->on_done = on_leader_discovery_reply;
-    r->reads_only = true;
-    r->read = READ_LINEARIZABLE;
     request_submit(s, r);
 }
 
@@ -890,16 +838,13 @@ static bool evaluate_stored_body(struct server *s, struct group_state *gs, struc
 {
     struct block *const borrowed_block = s->route->borrowed_block;
     const size_t borrowed_offset = s->route->borrowed_offset;
-    struct forward f;
 
     if (r->kind == FORWARD_COMMANDS && r->writes && r->body.len >= BLOCK_BYTES_MIN) {
-        move_body_to_block(r);
+        request_share_body(r);
         s->route->borrowed_block = r->body_block->refs == 1 ? r->body_block : NULL;
         s->route->borrowed_offset = 0;
     }
-    const bool ok = forward_decode(buf_bytes(&r->body), &f);
-    check(ok);
-    const bool ended = request_evaluate(s, gs, r, f, refusal);
+    const bool ended = request_evaluate(s, gs, r, refusal);
     s->route->borrowed_block = borrowed_block;
     s->route->borrowed_offset = borrowed_offset;
     return ended;
@@ -976,7 +921,8 @@ static bool evaluate_or_forward(struct server *s, struct group_state *gs, struct
     if (r->origin == FROM_PEER) {
         if (request_local_leader_term(gs).v != 0) return false;
         if (r->replica_read.nearby_state == NEARBY_SENT &&
-            (r->verification != NULL || r->fetch.count > 0) && nearby_retry_read(s, gs, r))
+            (r->verification != NULL || r->fetch.count > 0 || request_decode(r)->is_large) &&
+            nearby_retry_read(s, gs, r))
             return true;
         request_refuse_to_peer(s, gs, r, FORWARD_REFUSED);
         return true;
@@ -989,9 +935,10 @@ bool request_try_dispatch(struct server *s, struct group_state *gs, struct reque
 {
     if (fail_if_term_ended(s, gs, r, SHARD_ACCEPTED)) return true;
     if (reply_flow_is_orphaned_read(r)) {
-        request_finish(s, r, &(struct forward_reply){.status = FORWARD_DONE}, ERROR_NONE);
+        request_finish_with_bytes(s, r, (struct bytes){NULL, 0});
         return true;
     }
+    if (!request_prepare(s, r)) return false;
     if (UNLIKELY(request_has_outdated_route(s, r))) {
         /* request_queues_retry() reroutes all requests of a client together. */
         if (r->origin == FROM_CLIENT && r->queue == NULL) group_state_schedule_retry(s, gs);
@@ -1020,7 +967,9 @@ bool request_try_dispatch(struct server *s, struct group_state *gs, struct reque
 void request_submit(struct server *s, struct request *r)
 {
     struct group_state *gs = server_group_state_ensure(s, r->group);
-    if (r->body.len >= BLOCK_BYTES_MIN) r->deadline = server_request_deadline(s, r->body.len);
+    const size_t bytes = request_body_bytes(r);
+
+    if (bytes >= BLOCK_BYTES_MIN) r->deadline = server_request_deadline(s, bytes);
     if (request_try_dispatch(s, gs, r)) return;
     request_enter_state(s, r, REQUEST_WAITING);
     group_state_mark_dirty(s, gs);

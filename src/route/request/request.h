@@ -3,11 +3,9 @@
  * executed on this server later, are forwarded to the shard's leader, or wait until the
  * shard has a leader.
  *
- *      struct request *r = request_new(s, FORWARD_COMMANDS, group, c->resp);
- *      forward_encode(&r->body, &forward);
- *      r->origin = FROM_SERVER;         (or use task_submit_request(), within a client's command)
+ *      struct request *r = request_new_command(s, group, header, args, n_args);
  *      r->on_done = on_result_message;  (called with the result)
- *      request_submit(s, r);            (the route module now owns r)
+ *      request_submit(s, r);            (or task_submit_request(); both take ownership of r)
  *
  * Terms. A group is one Raft group: a shard, or the meta shard that stores the cluster
  * metadata. To "evaluate" a request is to execute it against the local replica. A request
@@ -24,6 +22,7 @@
  *      (request_queue.h). */
 #pragma once
 
+#include "base/dlist.h"
 #include "peer/peer.h"
 #include "resp/parse.h"
 #include "route/pending_reply.h"
@@ -31,6 +30,7 @@
 
 struct task;
 struct request_queue;
+struct decoded_request;
 
 enum request_state {
     /* Waits in a request queue until there is a leader that accepts the request. */
@@ -147,7 +147,7 @@ struct request_replica_wait {
     /* In state REQUEST_AWAITING_ACKS: the number of replicas whose acknowledgement WAIT is
      * waiting for. */
     uint32_t n_acks_needed;
-    struct request *next, **prev_next; /* Links in route_group.replica_waits. */
+    struct dlist_link link; /* The link in route_group.replica_waits. */
 };
 
 /* Flow control of the reply (reply_flow.h). */
@@ -188,11 +188,16 @@ struct request {
     uint64_t serial; /* Sequence number, in order of creation. */
     uint64_t id;     /* Key in route.sent_requests while the state is REQUEST_SENT. */
     struct group_id group;
-    /* The request in forward_encode() format. The id and term are filled in on
+    /* The request in forward_encode() format (request_body.h). The id and term are filled in on
      * sending. */
     struct buf body;
-    /* Owns the memory of `body` once a large request has been sent or evaluated. */
+    /* Holds the memory of `body` once a large request has been sent or evaluated. */
     struct block *body_block;
+    bool is_body_borrowed; /* `body` and `body_block` belong to a message being received. */
+    /* The end of the body, of which the first `copied_bytes` are already in `body`. */
+    struct buf parts[2];
+    size_t copied_bytes;
+    struct decoded_request *decoded; /* May be NULL or incomplete. Use request_decode(). */
     enum forward_kind kind;
     uint8_t resp;
     /* Number of the database (as in SELECT) that the shard belonged to when the request
@@ -275,7 +280,7 @@ bool request_try_immediate_pop(struct server *s, struct pending_reply *a, struct
 /* Prefetches into the CPU cache the data for the keys of upcoming commands. Only the
  * shard of the previous command is searched: most keys are there, and a miss is cheap. */
 void request_prefetch_keys(const struct server *s, const struct resp_peeked *keys, uint32_t n);
-/* Evaluates, forwards or queues a request whose `body` and `origin` are set. Takes
+/* Evaluates, forwards or queues a request whose body is set. Takes
  * ownership of `r`. */
 void request_submit(struct server *s, struct request *r);
 /* Sets `term` to the term of the leader that a request for `group` would go to now.
@@ -296,10 +301,23 @@ void requests_group_on_iteration(struct server *s, struct group_state *gs);
  * a lock (LOCK ACQUIRE), or keys that a transaction had locked. */
 void requests_retry_unlocked(struct server *s, struct group_state *gs);
 
-/* Returns a new request with the default deadline. The caller sets `body` and
- * `origin`. */
-struct request *request_new(struct server *s, enum forward_kind kind, struct group_id group,
-                            uint8_t resp);
+/* Returns a new request from this server (FROM_SERVER) with the default deadline. The body holds
+ * `header`, and the caller appends the watched keys and commands. */
+struct request *request_new(struct server *s, struct group_id group, const struct forward *header);
+/* Returns a new request with one command. Unless `header` sets them, the kind is FORWARD_COMMANDS
+ * and the reply is in RESP2. */
+struct request *request_new_command(struct server *s, struct group_id group, struct forward header,
+                                    const struct bytes *args, uint32_t n_args);
+/* Returns a new read without keys, which replies with the log position after the leader has
+ * confirmed its leadership. */
+struct request *request_new_leader_check(struct server *s, struct group_id group);
+/* Makes the request end without calling `on_done`. Accepts NULL. */
+static inline void request_cancel_callback(struct request *r)
+{
+    if (r == NULL) return;
+    r->on_done = NULL;
+    r->ctx = NULL;
+}
 /* Returns a new request that sends one command to the leader of the meta shard. The
  * caller still sets `on_done`, and the pending reply if there is one. */
 struct request *request_new_for_meta_leader(struct server *s, uint8_t resp,

@@ -23,6 +23,7 @@ bool request_find_shard(struct server *s, uint8_t database, const struct command
                         const struct bytes *args, uint32_t n_args, struct group_state **gs,
                         const struct meta_keyspace **keyspace, enum error_code *error)
 {
+    const struct large_command *large = route_find_large_command(s, args);
     const struct meta_shard *shard = NULL;
     uint32_t at = 0;
     *gs = NULL;
@@ -40,6 +41,7 @@ bool request_find_shard(struct server *s, uint8_t database, const struct command
         else if (shard != NULL && key_shard != shard)
             *error = ERROR_CROSSSLOT;
         shard = key_shard;
+        if (UNLIKELY(large != NULL) && at < large->last_routed_key) at = large->last_routed_key;
     }
     /* A script without keys runs in the shard of the empty key. */
     if (shard == NULL && *error == ERROR_NONE) {
@@ -59,7 +61,6 @@ static struct request *new_command_request(struct server *s, struct client_ctx *
                                            struct group_id group, const struct command *command,
                                            const struct bytes *args, uint32_t n_args)
 {
-    struct request *r = request_new(s, FORWARD_COMMANDS, group, c->resp);
     const struct forward f = {.kind = FORWARD_COMMANDS,
                               .resp_version = c->resp,
                               .dedup_id = client_request_id(c),
@@ -69,8 +70,13 @@ static struct request *new_command_request(struct server *s, struct client_ctx *
                                             ? caller_encode_permissions(s, c)
                                             : (struct bytes){NULL, 0},
                               .n_commands = 1};
-    forward_encode(&r->body, &f);
-    forward_put_command(&r->body, args, n_args);
+    struct request *r = request_new(s, group, &f);
+    struct large_command *large = route_find_large_command(s, args);
+
+    if (UNLIKELY(large != NULL))
+        request_append(s, r, &large->encoded);
+    else
+        forward_put_command(&r->body, args, n_args);
     r->origin = FROM_CLIENT;
     r->writes = (command->flags & CF_WRITE) != 0;
     r->reads_only = !r->writes;
@@ -96,7 +102,7 @@ static struct request *new_command_request(struct server *s, struct client_ctx *
 static void refuse_command(struct server *s, const struct group_state *gs, struct pending_reply *a,
                            enum error_code error)
 {
-    struct request *r = request_new(s, FORWARD_COMMANDS, gs->group, 2);
+    struct request *r = request_alloc(s, FORWARD_COMMANDS, gs->group, 2);
 
     r->origin = FROM_CLIENT;
     r->reply = a;
@@ -233,7 +239,8 @@ bool request_start_command(struct server *s, struct client_ctx *c, const struct 
      * be executed again if another server takes over the hash slot (paxos_wait.h). */
     const bool repeatable = has_slot_owners && !is_paxos_read && c->n_unready_replies == 0 &&
                             s->route->borrowed_block == NULL;
-    if (!is_paxos_read && !repeatable && may_run_locally(s, c, gs)) {
+    if (!is_paxos_read && !repeatable && LIKELY(s->route->large_command == NULL) &&
+        may_run_locally(s, c, gs)) {
         const struct local_command call = {c,    gs,     &keyspace->policy, command,
                                            args, n_args, &withheld_bytes};
         a = pending_reply_reuse_or_reserve(c, gs);

@@ -32,11 +32,8 @@ struct term request_local_leader_term(const struct group_state *gs);
  * accepted or finished. In that case this function may already have freed `r`, so the
  * caller must not use `r` again. Returns false and sets `refusal` if the request must
  * wait; the caller then still owns `r`. */
-bool request_evaluate(struct server *s, struct group_state *gs, struct request *r, struct forward f,
+bool request_evaluate(struct server *s, struct group_state *gs, struct request *r,
                       enum shard_refusal *refusal);
-/* Copies a peer's request into r->body, unless that was done before. The first attempt
- * reads the request from the receive buffer, so only a retry needs the copy. */
-void request_save_body(struct request *r, const struct forward *f);
 /* Moves on to the next replica after `refused_by` refused a request without naming a reachable
  * leader. Once all replicas have refused, backs off exponentially, because the shard may
  * have no reachable leader for a long time. */
@@ -60,7 +57,7 @@ enum shard_position_state request_check_replica_position(struct server *s,
 /* Returns whether the request reads a key that has expired by this server's clock but is
  * still stored. A follower must forward such a read to the leader, because only the
  * leader's clock decides expiry. */
-bool request_reads_expired_key(struct server *s, struct group_state *gs, const struct request *r);
+bool request_reads_expired_key(struct server *s, struct group_state *gs, struct request *r);
 /* Returns whether the local replica is too stale for the READ any request `r`. */
 bool request_replica_lags(const struct server *s, const struct group_state *gs,
                           const struct request *r);

@@ -8,26 +8,10 @@
 #include "route/reshard/reroute.h"
 #include "shard/relog/relog.h"
 
-/* Stores the body of a forwarded request that must wait. A large body stays in the
- * receive buffer. */
-static void save_received_body(struct request *r, const struct peer_message *message,
-                               const struct forward *f)
-{
-    if (message->block == NULL || r->body.len > 0 || f->kind == FORWARD_META) {
-        request_save_body(r, f);
-        return;
-    }
-    r->body_block = block_ref(message->block);
-    r->body.at = r->body_block->bytes.at + (message->body.at - r->body_block->bytes.at);
-    r->body.len = r->body.cap = message->body.len;
-}
-
 static void handle_forwarded_request(struct server *s, const struct peer_message *message,
-                                     struct forward *f)
+                                     struct request *r, struct forward *f)
 {
-    const struct group_id group = message->group;
-    struct group_state *gs = server_group_state_ensure(s, group);
-    struct request *r = request_new(s, f->kind, group, f->resp_version);
+    struct group_state *gs = server_group_state_ensure(s, r->group);
     s->route->last_peer_request_at = s->now;
     r->origin = FROM_PEER;
     r->sender.server = message->from;
@@ -44,33 +28,25 @@ static void handle_forwarded_request(struct server *s, const struct peer_message
         return;
     }
     if (f->term.v == NEARBY_TERM) {
-        if (nearby_handle_request(s, gs, r, f)) return;
+        if (nearby_handle_request(s, gs, r)) return;
         f->term.v = 0;
     }
-    if (!group_state_is_leader(gs)) {
-        const struct term term = request_local_leader_term(gs);
-        if (term.v == 0 || (f->term.v != 0 && f->term.v != term.v)) {
-            request_refuse_to_peer(s, gs, r, FORWARD_REFUSED);
-            return;
-        }
-    } else {
-        if (f->term.v != 0 && f->term.v != shard_term(gs->shard).v) {
-            request_refuse_to_peer(s, gs, r, FORWARD_REFUSED);
-            return;
-        }
-        enum shard_refusal refusal = SHARD_BUSY;
+    const bool is_leader = group_state_is_leader(gs);
+    const struct term term = is_leader ? shard_term(gs->shard) : request_local_leader_term(gs);
+    enum shard_refusal refusal = SHARD_BUSY;
+    if ((!is_leader && term.v == 0) || (f->term.v != 0 && f->term.v != term.v)) {
+        refusal = SHARD_NOT_LEADER;
+    } else if (is_leader && !request_queue_peer_must_wait(s, r) && request_prepare(s, r)) {
         s->route->borrowed_block = message->block;
         s->route->borrowed_offset = 0;
-        const bool is_accepted = !request_queue_peer_must_wait(s, r) &&
-                                 request_evaluate(s, gs, r, *f, &refusal);
+        const bool is_accepted = request_evaluate(s, gs, r, &refusal);
         s->route->borrowed_block = NULL;
         if (is_accepted) return;
-        if (refusal == SHARD_NOT_LEADER) {
-            request_refuse_to_peer(s, gs, r, FORWARD_REFUSED);
-            return;
-        }
     }
-    save_received_body(r, message, f);
+    if (refusal == SHARD_NOT_LEADER) {
+        request_refuse_to_peer(s, gs, r, FORWARD_REFUSED);
+        return;
+    }
     request_enter_state(s, r, REQUEST_WAITING);
     group_state_mark_dirty(s, gs);
 }
@@ -79,8 +55,13 @@ bool request_on_forwarded(struct server *s, const struct peer_message *message)
 {
     struct forward f;
 
-    if (!forward_decode(message->body, &f)) return false;
-    handle_forwarded_request(s, message, &f);
+    if (!forward_decode_header(message->body, &f)) return false;
+    struct request *r = request_alloc(s, f.kind, message->group, f.resp_version);
+    if (!request_borrow_body(s, r, message, &f)) {
+        request_free(s, r);
+        return false;
+    }
+    handle_forwarded_request(s, message, r, &f);
     return true;
 }
 
@@ -169,7 +150,7 @@ static void handle_forward_reply(struct server *s, struct server_id from,
         /* The leader has changed the cluster metadata. Delay the reply until this
          * server's replica of the metadata has applied that change too. */
         request_leave_state(s, r);
-        r->body.len = 0;
+        request_replace_body(r, buf_new(s->mem));
         buf_put(&r->body, reply->bytes.at, reply->bytes.len);
         r->replica_wait.meta_index = reply->position.index;
         request_enter_state(s, r, REQUEST_AWAITING_APPLY);

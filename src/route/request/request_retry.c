@@ -46,9 +46,9 @@ static void check_read_index_request(struct server *s, struct group_state *gs, s
 
 static void check_replica_waits(struct server *s, struct group_state *gs)
 {
-    struct request *next;
-    for (struct request *r = gs->route->replica_waits; r != NULL; r = next) {
-        next = r->replica_wait.next;
+    for (struct dlist_link *at = gs->route->replica_waits.first, *next; at != NULL; at = next) {
+        struct request *r = CONTAINER_OF(at, struct request, replica_wait.link);
+        next = at->next;
         if (r->state == REQUEST_READ_INDEX) {
             check_read_index_request(s, gs, r);
         } else if (r->state == REQUEST_AWAITING_ACKS) {
@@ -60,8 +60,7 @@ static void check_replica_waits(struct server *s, struct group_state *gs)
         } else if (r->state == REQUEST_LEADER_TRANSFER) {
             (void)request_finish_if_transfer_ended(s, gs, r);
         } else if (shard_applied_index(gs->shard).v >= r->replica_wait.meta_index.v) {
-            struct forward_reply done = {.status = FORWARD_DONE, .bytes = buf_bytes(&r->body)};
-            request_finish(s, r, &done, ERROR_NONE);
+            request_finish_with_bytes(s, r, buf_bytes(&r->body));
         }
     }
 }

@@ -58,27 +58,6 @@ void prepare_header_encode(struct buf *out, const struct prepare_header *h)
     buf_free(&txn);
 }
 
-/* Removes the first command from `f` and stores its arguments in `args`. Returns false
- * unless the command has exactly `n` arguments. */
-static bool pop_header_command(struct forward *f, struct bytes *args, uint32_t n)
-{
-    if (f->n_commands == 0 || forward_peek_n_args(f) != n) return false;
-    forward_next_command(f, args);
-    f->n_commands--;
-    return true;
-}
-
-/* Removes the header command from a PREPARE and stores its arguments in `head`. The optional sixth
- * argument (the reservation) is empty if absent. */
-static bool pop_prepare_header(struct forward *f, struct bytes head[PREPARE_HEADER_ARGS])
-{
-    head[5] = BYTES_OF("");
-    if (!pop_header_command(f, head, PREPARE_HEADER_ARGS - 1) &&
-        !pop_header_command(f, head, PREPARE_HEADER_ARGS))
-        return false;
-    return head[2].len == 2 * sizeof(uint64_t) && head[5].len % sizeof(uint64_t) == 0;
-}
-
 /* Decodes the reservation of key locks, which is the sixth argument of a PREPARE, into `out` and
  * returns `out`. Returns NULL if the argument is empty. */
 static const struct reservation_request *reservation_decode(struct bytes in, struct txn_id id,
@@ -102,50 +81,45 @@ static void complete_vote(struct buf *reply, const struct shard *shard, const st
 }
 
 enum shard_refusal evaluate_txn_prepare(struct server *s, struct group_state *gs, struct request *r,
-                                        struct forward f, struct shard_position position,
                                         struct pending_reply *a,
                                         struct shard_reply_condition *condition)
 {
-    struct bytes head[PREPARE_HEADER_ARGS];
+    const struct decoded_request *d = request_decode(r);
+    const struct bytes *head = d->parameters;
+    const bool reserves = d->n_parameters == PREPARE_HEADER_ARGS;
     struct txn txn;
     struct reservation_request reservation;
-    struct decoded_request d;
     int64_t wait_ms;
     enum txn_vote vote = TXN_VOTE_YES;
 
-    if (!pop_prepare_header(&f, head) || !txn_decode(head[0], &txn) ||
+    if (d->n_parameters + !reserves != PREPARE_HEADER_ARGS || head[2].len != 2 * sizeof(uint64_t) ||
+        (reserves && head[5].len % sizeof(uint64_t) != 0) || !txn_decode(head[0], &txn) ||
         !parse_i64(head[1], &wait_ms))
         return SHARD_NOT_LEADER;
-    enum shard_refusal refusal = SHARD_NOT_LEADER;
-    if (request_decode(s, f, &d)) {
-        struct shard_request q = request_to_shard_request(s, &d, r);
-        struct reply reply = {&a->bytes, r->resp};
-        q.position = position;
-        q.request_id = f.dedup_id;
-        q.txn_fingerprint = load_u64le(head[2].at);
-        q.expected_replies = head[3];
-        q.origins = head[4];
-        q.reservation = reservation_decode(head[5], txn.id, &reservation);
-        const int64_t now_ms = (int64_t)load_u64le(head[2].at + sizeof(uint64_t));
-        if (now_ms > 0 && now_ms < q.now.ms) q.now.ms = now_ms;
-        /* The shard stores the prepared changes until the transaction ends, so they must
-         * be copies rather than references to the receive buffer. */
-        q.borrowed_block = NULL;
-        q.is_cross_shard = true;
-        q.fetch = &r->fetch;
-        q.outbox = &s->route->counting_outbox;
-        q.skips_lock_queue = wait_ms <= 0;
-        q.may_run_in_steps = true;
-        buf_put_u8(&a->bytes, TXN_VOTE_YES);
-        refusal = request_keys_belong_to_group(s, r->group, &d)
-                      ? shard_txn_prepare(gs->shard, &q, &txn, &reply, condition, &vote)
-                      : SHARD_PREFIX_CLOSED;
-        if (refusal == SHARD_ACCEPTED)
-            complete_vote(&a->bytes, gs->shard, &txn.id, vote);
-        else
-            a->bytes.len = 0;
-    }
-    decoded_request_free(s, &d);
+    if (!request_keys_belong_to_group(s, r)) return SHARD_PREFIX_CLOSED;
+    struct shard_request q = request_to_shard_request(s, r);
+    struct reply reply = {&a->bytes, r->resp};
+    q.txn_fingerprint = load_u64le(head[2].at);
+    q.expected_replies = head[3];
+    q.origins = head[4];
+    if (reserves) q.reservation = reservation_decode(head[5], txn.id, &reservation);
+    const int64_t now_ms = (int64_t)load_u64le(head[2].at + sizeof(uint64_t));
+    if (now_ms > 0 && now_ms < q.now.ms) q.now.ms = now_ms;
+    /* The shard stores the prepared changes until the transaction ends, so they must
+     * be copies rather than references to the receive buffer. */
+    q.borrowed_block = NULL;
+    q.is_cross_shard = true;
+    q.fetch = &r->fetch;
+    q.outbox = &s->route->counting_outbox;
+    q.skips_lock_queue = wait_ms <= 0;
+    q.may_run_in_steps = true;
+    buf_put_u8(&a->bytes, TXN_VOTE_YES);
+    const enum shard_refusal refusal = shard_txn_prepare(gs->shard, &q, &txn, &reply, condition,
+                                                         &vote);
+    if (refusal == SHARD_ACCEPTED)
+        complete_vote(&a->bytes, gs->shard, &txn.id, vote);
+    else
+        a->bytes.len = 0;
     /* Mark the group as active, so that the periodic check releases the reserved key locks if the
      * coordinator fails. */
     if (vote == TXN_VOTE_RESERVED) group_state_mark_active(s, gs);
@@ -162,41 +136,33 @@ enum shard_refusal evaluate_txn_prepare(struct server *s, struct group_state *gs
 }
 
 enum shard_refusal evaluate_txn_read(struct server *s, struct group_state *gs, struct request *r,
-                                     struct forward f, struct shard_position position,
                                      struct pending_reply *a,
                                      struct shard_reply_condition *condition)
 {
-    enum shard_refusal refusal = SHARD_NOT_LEADER;
-    struct decoded_request d;
-
-    if (request_decode(s, f, &d)) {
-        struct shard_request q = request_to_shard_request(s, &d, r);
-        struct reply reply = {&a->bytes, r->resp};
-        q.position = position;
-        q.is_exec = true;
-        q.usage = NULL; /* The client's server has recorded the whole request. */
-        q.fetch = &r->fetch;
-        q.is_txn_read = q.may_run_in_steps = true;
-        buf_put_u8(&a->bytes, TXN_VOTE_YES);
-        refusal = request_keys_belong_to_group(s, r->group, &d)
-                      ? shard_run_request(gs->shard, &q, &reply, condition)
-                      : SHARD_PREFIX_CLOSED;
-        if (refusal != SHARD_ACCEPTED) a->bytes.len = 0;
-    }
-    decoded_request_free(s, &d);
+    if (!request_decode(r)->is_valid) return SHARD_NOT_LEADER;
+    if (!request_keys_belong_to_group(s, r)) return SHARD_PREFIX_CLOSED;
+    struct shard_request q = request_to_shard_request(s, r);
+    struct reply reply = {&a->bytes, r->resp};
+    q.is_exec = true;
+    q.usage = NULL; /* The client's server has recorded the whole request. */
+    q.fetch = &r->fetch;
+    q.is_txn_read = q.may_run_in_steps = true;
+    buf_put_u8(&a->bytes, TXN_VOTE_YES);
+    const enum shard_refusal refusal = shard_run_request(gs->shard, &q, &reply, condition);
+    if (refusal != SHARD_ACCEPTED) a->bytes.len = 0;
     return refusal;
 }
 
-enum shard_refusal evaluate_txn_resolve(struct group_state *gs, const struct request *r,
-                                        struct forward f, struct pending_reply *a,
+enum shard_refusal evaluate_txn_resolve(struct group_state *gs, struct request *r,
+                                        struct pending_reply *a,
                                         struct shard_reply_condition *condition)
 {
-    struct bytes args[3];
+    const struct decoded_request *d = request_decode(r);
+    const struct bytes *args = d->parameters;
     struct txn txn;
     int64_t end, commit_ms = 0;
 
-    if (!pop_header_command(&f, args, 2) &&
-        !(pop_header_command(&f, args, 3) && txn_time_decode(args[2], &commit_ms)))
+    if (d->n_parameters != 2 && !(d->n_parameters == 3 && txn_time_decode(args[2], &commit_ms)))
         return SHARD_NOT_LEADER;
     if (!txn_decode(args[0], &txn)) return SHARD_NOT_LEADER;
     if (!parse_i64(args[1], &end) || end < TXN_ABORT || end > TXN_IN_DOUBT) return SHARD_NOT_LEADER;
@@ -217,14 +183,13 @@ static void merge_reply_conditions(struct shard_reply_condition *merged,
     if (merged->round < before.round) merged->round = before.round;
 }
 
-enum shard_refusal evaluate_txn_status(struct server *s, struct group_state *gs, struct forward f,
+enum shard_refusal evaluate_txn_status(struct server *s, struct group_state *gs, struct request *r,
                                        struct pending_reply *a,
                                        struct shard_reply_condition *condition)
 {
-    const uint32_t n = f.n_commands > 0 ? forward_peek_n_args(&f) : 0;
-    struct bytes *queries = mem_alloc_zeroed(s->mem, n * sizeof *queries);
-    enum shard_refusal refusal = n > 0 && pop_header_command(&f, queries, n) ? SHARD_ACCEPTED
-                                                                             : SHARD_NOT_LEADER;
+    const struct bytes *queries = request_decode(r)->parameters;
+    const uint32_t n = request_decode(r)->n_parameters;
+    enum shard_refusal refusal = n > 0 ? SHARD_ACCEPTED : SHARD_NOT_LEADER;
     struct buf times = buf_new(s->mem);
 
     for (uint32_t i = 0; refusal == SHARD_ACCEPTED && i < n; i++) {
@@ -246,6 +211,5 @@ enum shard_refusal evaluate_txn_status(struct server *s, struct group_state *gs,
     if (shard_has_commit_times(gs->shard)) buf_put(&a->bytes, times.at, times.len);
     buf_free(&times);
     if (refusal != SHARD_ACCEPTED) a->bytes.len = 0;
-    mem_free(s->mem, queries, n * sizeof *queries);
     return refusal;
 }

@@ -63,21 +63,21 @@ MUST_USE bool txn_time_decode(struct bytes in, int64_t *out_ms);
  * writes its reply into `a`, sets `condition` and returns SHARD_ACCEPTED, or returns the reason why
  * the shard refuses the request. */
 enum shard_refusal evaluate_txn_prepare(struct server *s, struct group_state *gs, struct request *r,
-                                        struct forward f, struct shard_position position,
+
                                         struct pending_reply *a,
                                         struct shard_reply_condition *condition);
 /* Evaluates FORWARD_TXN_READ, which reads keys without locking them and reports when they last
  * changed. */
 enum shard_refusal evaluate_txn_read(struct server *s, struct group_state *gs, struct request *r,
-                                     struct forward f, struct shard_position position,
+
                                      struct pending_reply *a,
                                      struct shard_reply_condition *condition);
 /* Evaluates FORWARD_RESOLVE, which passes the outcome of a transaction to the shard. */
-enum shard_refusal evaluate_txn_resolve(struct group_state *gs, const struct request *r,
-                                        struct forward f, struct pending_reply *a,
+enum shard_refusal evaluate_txn_resolve(struct group_state *gs, struct request *r,
+                                        struct pending_reply *a,
                                         struct shard_reply_condition *condition);
 /* Evaluates FORWARD_TXN_STATUS, which queries what this shard knows about transactions whose
  * outcome the sender does not know. */
-enum shard_refusal evaluate_txn_status(struct server *s, struct group_state *gs, struct forward f,
+enum shard_refusal evaluate_txn_status(struct server *s, struct group_state *gs, struct request *r,
                                        struct pending_reply *a,
                                        struct shard_reply_condition *condition);

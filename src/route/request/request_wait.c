@@ -27,6 +27,13 @@ struct client_ctx *request_result_client(const struct request *r)
     return request_client_ctx(r);
 }
 
+struct shard_position request_required_position(const struct request *r)
+{
+    if (r->origin == FROM_PEER || r->position.index.v != 0) return r->position;
+    const struct client_ctx *c = request_result_client(r);
+    return c == NULL ? (struct shard_position){0} : client_required_position(c, r->group);
+}
+
 bool request_is_stale_at_site(const struct server *s, const struct request *r)
 {
     if (!r->replica_read.is_stale || r->origin != FROM_PEER || r->kind == FORWARD_WAIT)
@@ -48,28 +55,13 @@ static bool must_be_sent_alone(const struct request *r)
 
 /* ---- creation and state changes ---- */
 
-static void link_replica_wait(struct group_state *gs, struct request *r)
-{
-    r->replica_wait.next = NULL;
-    r->replica_wait.prev_next = gs->route->replica_waits_end;
-    *gs->route->replica_waits_end = r;
-    gs->route->replica_waits_end = &r->replica_wait.next;
-}
-
-static void unlink_replica_wait(struct group_state *gs, struct request *r)
-{
-    *r->replica_wait.prev_next = r->replica_wait.next;
-    if (r->replica_wait.next != NULL)
-        r->replica_wait.next->replica_wait.prev_next = r->replica_wait.prev_next;
-    else
-        gs->route->replica_waits_end = r->replica_wait.prev_next;
-}
-
-struct request *request_new(struct server *s, enum forward_kind kind, struct group_id group,
-                            uint8_t resp)
+struct request *request_alloc(struct server *s, enum forward_kind kind, struct group_id group,
+                              uint8_t resp)
 {
     struct request *r = mem_alloc_zeroed(s->mem, sizeof *r);
     r->serial = ++s->route->next_serial;
+    r->origin = FROM_SERVER;
+    r->read = READ_LINEARIZABLE;
     r->kind = kind;
     r->group = group;
     r->resp = resp;
@@ -81,13 +73,39 @@ struct request *request_new(struct server *s, enum forward_kind kind, struct gro
     return r;
 }
 
+struct request *request_new(struct server *s, struct group_id group, const struct forward *header)
+{
+    struct request *r = request_alloc(s, header->kind, group, header->resp_version);
+
+    forward_encode(&r->body, header);
+    return r;
+}
+
+struct request *request_new_command(struct server *s, struct group_id group, struct forward header,
+                                    const struct bytes *args, uint32_t n_args)
+{
+    if (header.kind == 0) header.kind = FORWARD_COMMANDS;
+    if (header.resp_version == 0) header.resp_version = 2;
+    header.n_commands = 1;
+    struct request *r = request_new(s, group, &header);
+    forward_put_command(&r->body, args, n_args);
+    return r;
+}
+
+struct request *request_new_leader_check(struct server *s, struct group_id group)
+{
+    struct request *r = request_new(s, group,
+                                    &(struct forward){.kind = FORWARD_WATCH, .resp_version = 2});
+
+    r->reads_only = true;
+    return r;
+}
+
 static struct request *new_meta_request(struct server *s, uint8_t resp)
 {
-    struct request *r = request_new(s, FORWARD_META, (struct group_id){META_GROUP}, resp);
     const struct forward head = {.kind = FORWARD_META, .resp_version = resp, .n_commands = 1};
+    struct request *r = request_new(s, (struct group_id){META_GROUP}, &head);
 
-    forward_encode(&r->body, &head);
-    r->origin = FROM_SERVER;
     r->writes = true;
     return r;
 }
@@ -128,7 +146,8 @@ void request_leave_state(struct server *s, struct request *r)
     case REQUEST_AWAITING_ACKS:
     case REQUEST_LEADER_TRANSFER:
     case REQUEST_AWAITING_APPLY:
-        unlink_replica_wait(server_group_state_ensure(s, r->group), r);
+        dlist_remove(&server_group_state_ensure(s, r->group)->route->replica_waits,
+                     &r->replica_wait.link);
         break;
     case REQUEST_CONFIRMING_READ: r->destination.conn.v = 0; break;
     }
@@ -149,10 +168,7 @@ void request_free(struct server *s, struct request *r)
     update_queued_bytes(s, r, false);
     request_queue_remove(s, r);
     heap_remove(&s->route->timers, &r->timer);
-    if (r->body_block != NULL)
-        block_unref(r->body_block);
-    else
-        buf_free(&r->body);
+    request_replace_body(r, buf_new(s->mem));
     value_verification_free(s->mem, r->verification);
     mem_free(s->mem, r, sizeof *r);
 }
@@ -200,6 +216,7 @@ void request_enter_state(struct server *s, struct request *r, enum request_state
     struct group_state *gs = server_group_state_ensure(s, r->group);
 
     r->state = state;
+    request_retain_body(r, state);
     group_state_mark_active(s, gs);
     set_request_timer(s, r);
     if (state == REQUEST_SENT || state == REQUEST_READ_INDEX || state == REQUEST_CONFIRMING_READ ||
@@ -234,10 +251,19 @@ void request_enter_state(struct server *s, struct request *r, enum request_state
     case REQUEST_READ_INDEX:
     case REQUEST_AWAITING_ACKS:
     case REQUEST_LEADER_TRANSFER:
-    case REQUEST_AWAITING_APPLY: link_replica_wait(gs, r); break;
+    case REQUEST_AWAITING_APPLY:
+        dlist_append(&gs->route->replica_waits, &r->replica_wait.link);
+        break;
     }
     request_queue_mark_in_flight(s, r, state == REQUEST_SENT && must_be_sent_alone(r));
     if (state == REQUEST_READ_INDEX) fetch_wait_prefetch_keys(s, gs, r);
+}
+
+void request_requeue(struct server *s, struct request *r)
+{
+    if (r->state != 0) request_leave_state(s, r);
+    request_enter_state(s, r, REQUEST_WAITING);
+    group_state_schedule_retry(s, server_group_state_ensure(s, r->group));
 }
 
 /* ---- finishing ---- */
@@ -269,12 +295,6 @@ static void reply_to_peer(struct server *s, struct request *r, const struct forw
         peer_message_end(s, r->sender.server, start);
     else
         peer_message_end_with_external(s, r->sender.server, start, &external);
-}
-
-static void write_error_reply(struct buf *out, uint8_t resp, enum error_code error)
-{
-    struct reply reply = {out, resp};
-    reply_error(&reply, error_by_code(error)->text);
 }
 
 /* Returns whether a forwarded request may have changed data. The reply does not state
@@ -334,14 +354,45 @@ static bool delay_noquorum_error(struct server *s, struct request *r,
     return true;
 }
 
+static void deliver_to_client(struct server *s, struct request *r,
+                              const struct forward_reply *reply, enum error_code error)
+{
+    struct pending_reply *a = r->reply;
+
+    a->source_request = NULL;
+    if (error != ERROR_NONE) {
+        pending_reply_fail(s, a, error);
+        return;
+    }
+    const struct shard_position seen = position_from_wire(&reply->position);
+    if (a->client_ctx != NULL)
+        client_record_position(a->client_ctx, r->group, &seen, may_have_written(s, r, reply));
+    else if (r->wait.has_lock_wait)
+        undo_lock_acquire(s, r, reply->bytes);
+    buf_put(&a->bytes, reply->bytes.at, reply->bytes.len);
+    a->external = reply->external;
+    block_ref(reply->external.block);
+    pending_reply_mark_ready(s, a);
+}
+
+static void deliver_to_peer(struct server *s, struct request *r, const struct forward_reply *reply,
+                            enum error_code error)
+{
+    struct buf text = buf_new(s->mem);
+
+    if (error != ERROR_NONE) reply_error(&(struct reply){&text, 2}, error_by_code(error)->text);
+    const struct forward_reply failure = {.status = FORWARD_DONE, .bytes = buf_bytes(&text)};
+    reply_to_peer(s, r, error == ERROR_NONE ? reply : &failure);
+    buf_free(&text);
+}
+
 void request_finish(struct server *s, struct request *r, const struct forward_reply *reply,
                     enum error_code error)
 {
     if (r->state == REQUEST_SENT && error == ERROR_NONE) request_queue_mark_executed(r);
     if (r->state != 0) request_leave_state(s, r);
     if (paxos_wait_should_retry(s, r, reply, error)) {
-        request_enter_state(s, r, REQUEST_WAITING);
-        group_state_schedule_retry(s, server_group_state_ensure(s, r->group));
+        request_requeue(s, r);
         return;
     }
     if (r->queue != NULL && error == ERROR_NONE) r->queue->advanced_at = s->now;
@@ -353,45 +404,38 @@ void request_finish(struct server *s, struct request *r, const struct forward_re
     if (request_result_is_error(reply, error, ERROR_LOST) && request_result_client(r) != NULL)
         client_clear_lost_position(request_result_client(r), r->group);
     switch (r->origin) {
-    case FROM_CLIENT:
-        r->reply->source_request = NULL;
-        if (error != ERROR_NONE) {
-            pending_reply_fail(s, r->reply, error);
-            break;
-        }
-        const struct shard_position seen = position_from_wire(&reply->position);
-        if (r->reply->client_ctx != NULL)
-            client_record_position(r->reply->client_ctx, r->group, &seen,
-                                   may_have_written(s, r, reply));
-        else if (r->wait.has_lock_wait)
-            undo_lock_acquire(s, r, reply->bytes);
-        buf_put(&r->reply->bytes, reply->bytes.at, reply->bytes.len);
-        r->reply->external = reply->external;
-        block_ref(reply->external.block);
-        r->reply->n_replies = 1;
-        pending_reply_mark_ready(s, r->reply);
-        break;
-    case FROM_PEER: {
-        struct forward_reply out = {.status = FORWARD_DONE};
-        struct buf text = buf_new(s->mem);
-        if (error != ERROR_NONE) {
-            write_error_reply(&text, r->resp, error);
-            out.bytes = buf_bytes(&text);
-        } else {
-            out.bytes = reply->bytes;
-            out.external = reply->external;
-            out.position = reply->position;
-        }
-        reply_to_peer(s, r, &out);
-        buf_free(&text);
-        break;
-    }
+    case FROM_CLIENT: deliver_to_client(s, r, reply, error); break;
+    case FROM_PEER: deliver_to_peer(s, r, reply, error); break;
     case FROM_TASK: task_on_request_result(s, r, reply, error); break;
     case FROM_SERVER:
         if (r->on_done != NULL) r->on_done(s, r, reply, error);
         break;
     }
     request_free(s, r);
+}
+
+void request_finish_with_bytes(struct server *s, struct request *r, struct bytes reply)
+{
+    request_finish(s, r, &(struct forward_reply){.status = FORWARD_DONE, .bytes = reply},
+                   ERROR_NONE);
+}
+
+void request_finish_with_buf(struct server *s, struct request *r, struct buf *bytes,
+                             struct forward_reply reply)
+{
+    struct block *block = NULL;
+
+    /* Tasks and internal requests parse their replies, which must therefore be in one piece. */
+    if (UNLIKELY(bytes->len >= BLOCK_BYTES_MIN) && reply.external.block == NULL &&
+        (r->origin == FROM_CLIENT || r->origin == FROM_PEER)) {
+        block = block_from_buf(bytes);
+        block_shrink_to_fit(block);
+        reply.external = (struct external_section){.block = block, .len = block->bytes.len};
+    }
+    reply.status = FORWARD_DONE;
+    reply.bytes = buf_bytes(bytes);
+    request_finish(s, r, &reply, ERROR_NONE);
+    block_unref(block);
 }
 
 void request_refuse_to_peer(struct server *s, struct group_state *gs, struct request *r,
@@ -422,11 +466,11 @@ void request_finish_with_ack_count(struct server *s, struct request *r, uint32_t
     struct buf bytes = buf_new(s->mem);
     struct reply reply = {&bytes, r->resp};
     reply_int(&reply, n);
-    struct forward_reply done = {.status = FORWARD_DONE, .bytes = buf_bytes(&bytes)};
+    struct forward_reply done = {0};
     const struct shard *shard = server_group_state_ensure(s, r->group)->shard;
     if (shard_has_capability(shard, CAPABILITY_SHARED_POSITIONS))
         done.position = position_to_wire(shard_position_at(shard, r->position.index));
-    request_finish(s, r, &done, ERROR_NONE);
+    request_finish_with_buf(s, r, &bytes, done);
     buf_free(&bytes);
 }
 
@@ -434,8 +478,7 @@ void request_on_condition_result(struct server *s, struct request *r, struct pen
                                  enum error_code error)
 {
     struct group_state *gs = server_group_state_ensure(s, r->group);
-    struct forward_reply reply = {
-        .status = FORWARD_DONE, .bytes = buf_bytes(&a->bytes), .external = a->external};
+    struct forward_reply reply = {.external = a->external};
 
     if (r->state == REQUEST_CONFIRMING_READ) {
         if (error == ERROR_PREEMPTED) error = ERROR_NOLEADER;
@@ -454,23 +497,20 @@ void request_on_condition_result(struct server *s, struct request *r, struct pen
                                                    later->state == REQUEST_CONFIRMING_READ;
             r->paxos.evaluated_too_early = too_early;
             r->paxos.n_retries += !too_early;
-            request_enter_state(s, r, REQUEST_WAITING);
-            group_state_schedule_retry(s, gs);
+            request_requeue(s, r);
             return;
         }
     }
     r->state = 0;
     if (a->condition.reply_index.v != 0 && gs->shard != NULL)
         reply.position = position_to_wire(shard_position_at(gs->shard, a->condition.reply_index));
-    request_finish(s, r, &reply, error);
+    if (error == ERROR_NONE)
+        request_finish_with_buf(s, r, &a->bytes, reply);
+    else
+        request_finish(s, r, NULL, error);
 }
 
 /* ---- lost connections and leaders ---- */
-
-static struct request *request_of_timer(struct heap_node *node)
-{
-    return (struct request *)(void *)((char *)node - offsetof(struct request, timer));
-}
 
 /* Retries a read whose leader or peer connection was lost. Fails the read instead if a
  * later request of the same client has already finished (L3 in request_queue.h). */
@@ -481,9 +521,7 @@ static void retry_lost_read(struct server *s, struct group_state *gs, struct req
         request_finish(s, r, NULL, ERROR_NOLEADER);
         return;
     }
-    request_leave_state(s, r);
-    request_enter_state(s, r, REQUEST_WAITING);
-    group_state_schedule_retry(s, gs);
+    request_requeue(s, r);
 }
 
 typedef bool request_filter_fn(const struct server *s, const struct request *r, const void *ctx);
@@ -509,7 +547,7 @@ static void abandon_sent_requests(struct server *s, request_filter_fn *is_lost, 
         heap_set(&lost, &r->timer, r->serial);
     }
     for (struct heap_node *node; (node = heap_min(&lost)) != NULL;) {
-        struct request *r = request_of_timer(node);
+        struct request *r = CONTAINER_OF(node, struct request, timer);
         heap_remove(&lost, node);
         struct group_state *gs = server_group_state_ensure(s, r->group);
         if (r->reads_only) {
@@ -577,9 +615,9 @@ void requests_on_peers_hung(struct server *s)
 
 void requests_on_replica_removed(struct server *s, struct group_state *gs)
 {
-    struct request *next;
-    for (struct request *r = gs->route->replica_waits; r != NULL; r = next) {
-        next = r->replica_wait.next;
+    for (struct dlist_link *at = gs->route->replica_waits.first, *next; at != NULL; at = next) {
+        struct request *r = CONTAINER_OF(at, struct request, replica_wait.link);
+        next = at->next;
         if (r->state == REQUEST_READ_INDEX) {
             request_leave_state(s, r);
             request_enter_state(s, r, REQUEST_WAITING);
@@ -654,14 +692,6 @@ static bool restore_deadline_after_outage(struct server *s, const struct group_s
     r->timeout.outage_deadline.ns = 0;
     set_request_timer(s, r);
     return true;
-}
-
-static void fail_prepare_on_lock_timeout(struct server *s, struct request *r)
-{
-    static const uint8_t vote = TXN_VOTE_KEYS_LOCKED;
-    const struct forward_reply refusal = {.status = FORWARD_DONE, .bytes = {&vote, 1}};
-
-    request_finish(s, r, &refusal, ERROR_NONE);
 }
 
 /* Handles the timeout of a request that waits for a resource such as a lock. The request
@@ -761,7 +791,7 @@ void request_on_timer(struct server *s, struct request *r)
         if (s->now.ns >= r->deadline.ns && !r->wait.keys_are_moving && !r->replica_read.is_stale)
             outage_on_leader_timeout(s, gs);
         if (r->kind == FORWARD_PREPARE && r->wait.hit_key_lock)
-            fail_prepare_on_lock_timeout(s, r);
+            request_finish_with_bytes(s, r, (struct bytes){&(uint8_t){TXN_VOTE_KEYS_LOCKED}, 1});
         else if (r->origin == FROM_PEER && !r->wait.hit_key_lock && !request_is_stale_at_site(s, r))
             request_refuse_to_peer(s, gs, r, FORWARD_REFUSED);
         else
@@ -788,11 +818,7 @@ void request_on_timer(struct server *s, struct request *r)
         request_finish_with_ack_count(s, r, shard_count_acked_replicas(gs->shard, &r->position));
         return;
     case REQUEST_LEADER_TRANSFER: request_finish(s, r, NULL, ERROR_NOLEADER); return;
-    case REQUEST_AWAITING_APPLY: {
-        struct forward_reply done = {.status = FORWARD_DONE, .bytes = buf_bytes(&r->body)};
-        request_finish(s, r, &done, ERROR_NONE);
-        return;
-    }
+    case REQUEST_AWAITING_APPLY: request_finish_with_bytes(s, r, buf_bytes(&r->body)); return;
     /* The request does not time out here. Its pending reply, which waits for an event
      * such as the commit, has a separate deadline. */
     case REQUEST_AWAITING_CONDITION: return;
@@ -825,7 +851,7 @@ void requests_free(struct server *s)
     struct heap_node *node;
 
     while ((node = heap_min(&s->route->timers)) != NULL) {
-        struct request *r = request_of_timer(node);
+        struct request *r = CONTAINER_OF(node, struct request, timer);
         /* Call the request's `on_done` callback with an error, so that the callback frees
          * r->ctx. */
         if (r->ctx != NULL) r->on_done(s, r, NULL, ERROR_NOLEADER);

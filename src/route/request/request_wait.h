@@ -7,7 +7,7 @@
 #pragma once
 
 #include "data/collection/blocking.h"
-#include "route/route.h"
+#include "route/request/request_body.h"
 
 static inline struct shard_position position_from_wire(const struct forward_position *p)
 {
@@ -26,12 +26,20 @@ struct client_ctx *request_client_ctx(const struct request *r);
  * this includes the client of a task that sends data commands. */
 struct client_ctx *request_result_client(const struct request *r);
 
+/* Returns the log position that the replica which executes the request must have reached. */
+struct shard_position request_required_position(const struct request *r);
+
+/* Returns a new request with an empty body. */
+struct request *request_alloc(struct server *s, enum forward_kind kind, struct group_id group,
+                              uint8_t resp);
 /* Puts the request into `state`, sets the timer, and adds the request to the lists for
  * that state. */
 void request_enter_state(struct server *s, struct request *r, enum request_state state);
 /* Removes the request from the lists of its current state. The caller must set a new
  * state or finish the request. */
 void request_leave_state(struct server *s, struct request *r);
+/* Makes the request wait in its queue again, and schedules a retry. */
+void request_requeue(struct server *s, struct request *r);
 /* Shortens the timeouts of the group's waiting requests if no leader is expected soon
  * (outage.h). */
 void requests_apply_outage_timeout(struct server *s, struct group_state *gs);
@@ -45,6 +53,12 @@ bool request_result_is_error(const struct forward_reply *reply, enum error_code 
  * this function returns, so the caller must not use `r` again. */
 void request_finish(struct server *s, struct request *r, const struct forward_reply *reply,
                     enum error_code error);
+/* Like request_finish(), with a reply that has no log position. */
+void request_finish_with_bytes(struct server *s, struct request *r, struct bytes reply);
+/* Like request_finish(), with the reply in `bytes`. A large reply is taken from `bytes` instead of
+ * being copied. `reply` supplies the position and the external section. */
+void request_finish_with_buf(struct server *s, struct request *r, struct buf *bytes,
+                             struct forward_reply reply);
 /* Finishes a WAIT request with the reply `n`. The reply's position shows whether the write is
  * committed. */
 void request_finish_with_ack_count(struct server *s, struct request *r, uint32_t n);
@@ -65,7 +79,7 @@ bool request_is_stale_at_site(const struct server *s, const struct request *r);
 /* ---- blocking/disconnect_undo.c ---- */
 /* Releases the lock that a LOCK ACQUIRE request obtained for a client that has since
  * disconnected. Does nothing for other commands or if the command named an OWNER. */
-void undo_lock_acquire(struct server *s, const struct request *r, struct bytes reply);
+void undo_lock_acquire(struct server *s, struct request *r, struct bytes reply);
 
 /* ---- request.c ---- */
 /* Tries to execute the request on this server or to forward it to the leader. r->state

@@ -12,21 +12,7 @@ uint64_t cutover_adoption_round(const struct meta *m)
     return 0;
 }
 
-static bool group_serves_all_keys(struct server *s, const struct request *r, struct forward f)
-{
-    struct decoded_request d;
-    const bool is_decoded = request_decode(s, f, &d);
-    struct decoded_request keys = d;
-
-    /* A blocking command stores its parameters as a watched key (waiters.h). That is not a real
-     * key, so ignore it. */
-    if (r->kind == FORWARD_BLOCK) keys.n_watches = 0;
-    const bool has_all = !is_decoded || request_keys_belong_to_group(s, r->group, &keys);
-    decoded_request_free(s, &d);
-    return has_all;
-}
-
-bool cutover_keys_have_moved(struct server *s, const struct request *r, struct forward f)
+bool cutover_keys_have_moved(struct server *s, struct request *r)
 {
     if (r->group.v == META_GROUP) return false;
     const bool is_replaced = meta_reshard_successor_keyspace(&s->meta, r->group) != 0;
@@ -38,7 +24,7 @@ bool cutover_keys_have_moved(struct server *s, const struct request *r, struct f
     case FORWARD_TXN_READ:
     case FORWARD_BLOCK:
         return is_replaced || meta_shard(&s->meta, r->group) == NULL ||
-               request_database_was_swapped(s, r) || !group_serves_all_keys(s, r, f);
+               request_database_was_swapped(s, r) || !request_keys_belong_to_group(s, r);
     case FORWARD_PREPARE:
     case FORWARD_POSITIONS:
     case FORWARD_WAIT: return is_replaced;
@@ -60,7 +46,7 @@ static uint64_t held_since_ns(const struct request *r)
     return r->wait.lock_until.ns > r->created_at.ns ? r->wait.lock_until.ns : r->created_at.ns;
 }
 
-enum shard_refusal cutover_handle_refusal(struct server *s, struct request *r, struct forward f)
+enum shard_refusal cutover_handle_refusal(struct server *s, struct request *r)
 {
     const uint64_t end_ns = held_since_ns(r) + server_request_timeout_ns(s);
     /* If the request has waited for a lock or for locked keys, that wait has replaced its deadline,
@@ -76,7 +62,7 @@ enum shard_refusal cutover_handle_refusal(struct server *s, struct request *r, s
     }
     if (r->kind == FORWARD_PREPARE) return SHARD_PREFIX_CLOSED;
     if (meta_reshard_role(&s->meta, r->group) == RESHARD_ROLE_DESTINATION) return SHARD_SEALED;
-    return cutover_keys_have_moved(s, r, f) ? SHARD_PREFIX_CLOSED : SHARD_SEALED;
+    return cutover_keys_have_moved(s, r) ? SHARD_PREFIX_CLOSED : SHARD_SEALED;
 }
 
 bool cutover_hold_timed_out(const struct server *s, const struct request *r)

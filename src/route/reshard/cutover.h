@@ -22,13 +22,13 @@
  * command from a server that does not know the new keyspace, because the command would miss the
  * moved keys. */
 uint64_t cutover_adoption_round(const struct meta *m);
-/* Returns whether this server's cluster metadata now maps the keys of request `f` to a shard other
+/* Returns whether this server's cluster metadata now maps the keys of request `r` to a shard other
  * than r->group. */
-bool cutover_keys_have_moved(struct server *s, const struct request *r, struct forward f);
+bool cutover_keys_have_moved(struct server *s, struct request *r);
 /* Handles a request that its shard has refused with SHARD_PREFIX_CLOSED or SHARD_SEALED because the
  * keys are changing shards. Returns SHARD_SEALED if the request should wait here (K1), and
  * otherwise SHARD_PREFIX_CLOSED. */
-enum shard_refusal cutover_handle_refusal(struct server *s, struct request *r, struct forward f);
+enum shard_refusal cutover_handle_refusal(struct server *s, struct request *r);
 /* Returns whether a forwarded request has waited too long for its keys to change shards. The
  * request then fails, so the sender learns before its own timeout that nothing was applied. */
 bool cutover_hold_timed_out(const struct server *s, const struct request *r);

@@ -8,15 +8,6 @@
 #include "route/request/request_wait.h"
 #include "route/reshard/cutover.h"
 
-static struct forward decode_request_body(const struct request *r)
-{
-    struct forward f;
-    const bool ok = forward_decode(buf_bytes(&r->body), &f);
-
-    check(ok);
-    return f;
-}
-
 /* ---- finding the new shard ---- */
 
 enum placement {
@@ -29,21 +20,11 @@ enum placement {
 };
 
 /* Finds where the request's commands belong now. Sets `group` for PLACEMENT_MOVES. */
-static enum placement find_placement(struct server *s, const struct request *r,
-                                     struct group_id *group)
+static enum placement find_placement(struct server *s, struct request *r, struct group_id *group)
 {
-    const struct forward f = decode_request_body(r);
-    struct decoded_request d;
-    bool visits_shards = false;
-
-    *group = r->group;
-    const bool is_decoded = request_decode(s, f, &d);
-    const bool in_one_shard = !is_decoded || request_find_group_of_keys(s, r->database, &d, group);
-    for (uint32_t i = 0; is_decoded && i < d.n_commands; i++)
-        visits_shards |= (d.commands[i]->flags & CF_FANOUT) != 0;
-    decoded_request_free(s, &d);
-    if (visits_shards) return cutover_keys_have_moved(s, r, f) ? PLACEMENT_NONE : PLACEMENT_STAYS;
-    if (!in_one_shard) return PLACEMENT_SPANS;
+    if (request_decode(r)->command_flags & CF_FANOUT)
+        return cutover_keys_have_moved(s, r) ? PLACEMENT_NONE : PLACEMENT_STAYS;
+    if (!request_find_group_of_keys(s, r, group)) return PLACEMENT_SPANS;
     if (group->v != r->group.v) return PLACEMENT_MOVES;
     return request_database_was_swapped(s, r) ? PLACEMENT_NONE : PLACEMENT_STAYS;
 }
@@ -53,26 +34,23 @@ static enum placement find_placement(struct server *s, const struct request *r,
 void request_restart_lock_wait(struct server *s, struct request *r)
 {
     const uint64_t waited_ms = (s->now.ns - r->created_at.ns) / NS_PER_MS;
-    const struct forward f = decode_request_body(r);
+    const struct decoded_request *d = request_decode(r);
+    uint64_t ms = shard_lock_wait_ms(d->commands[0], d->args[0], d->n_args[0]);
     struct buf body = buf_new(s->mem);
     char text[I64_TEXT_MAX];
-    struct decoded_request d;
-    const bool is_decoded = request_decode(s, f, &d);
 
-    check(is_decoded);
-    uint64_t ms = shard_lock_wait_ms(d.commands[0], d.all_args, d.n_all_args);
-    if (f.dedup_id.len == 0 && r->body_block == NULL) {
+    if (d->header.dedup_id.len == 0) {
         ms = ms > waited_ms ? ms - waited_ms : 1;
-        for (uint32_t i = 4; i + 1 < d.n_all_args; i += 2)
-            if (bytes_equal_nocase(d.all_args[i], "wait"))
-                d.all_args[i + 1] = (struct bytes){(const uint8_t *)text,
-                                                   format_i64(text, (int64_t)ms)};
-        forward_encode(&body, &f);
-        forward_put_command(&body, d.all_args, d.n_all_args);
-        buf_free(&r->body);
-        r->body = body;
+        const struct bytes left = {(const uint8_t *)text, format_i64(text, (int64_t)ms)};
+        forward_encode(&body, &d->header);
+        buf_put_varint(&body, d->n_args[0]);
+        for (uint32_t i = 0; i < d->n_args[0]; i++) {
+            const bool is_wait = i > 4 && i % 2 == 1 &&
+                                 bytes_equal_nocase(d->args[0][i - 1], "wait");
+            buf_put_blob(&body, is_wait ? left : d->args[0][i]);
+        }
+        request_replace_body(r, body);
     }
-    decoded_request_free(s, &d);
     r->created_at = s->now;
     /* Extend the deadline only while some of the lock's WAIT time remains. Otherwise repeated
      * refusals could postpone the timeout forever. */
@@ -124,9 +102,7 @@ static void abort_exec(struct server *s, struct request *r)
     struct buf bytes = buf_new(s->mem);
 
     reply_null_array(&(struct reply){&bytes, r->resp});
-    request_finish(s, r,
-                   &(struct forward_reply){.status = FORWARD_DONE, .bytes = buf_bytes(&bytes)},
-                   ERROR_NONE);
+    request_finish_with_bytes(s, r, buf_bytes(&bytes));
     buf_free(&bytes);
 }
 
@@ -137,7 +113,7 @@ static void convert_to_transaction(struct server *s, struct request *r)
 
     r->reply->source_request = NULL;
     c->has_rerouted_transaction = true;
-    s->route->start_transaction(s, r, decode_request_body(r));
+    s->route->start_transaction(s, r);
     request_free(s, r);
 }
 
@@ -151,7 +127,7 @@ static bool reroute_request(struct server *s, struct request *r, struct hmap *or
     if (placement == PLACEMENT_STAYS) {
         r->routed_meta_version = s->meta.version;
         group_state_schedule_retry(s, server_group_state_ensure(s, r->group));
-    } else if (decode_request_body(r).n_watches > 0) {
+    } else if (request_decode(r)->n_watches > 0) {
         abort_exec(s, r);
     } else if (placement == PLACEMENT_MOVES) {
         move_to_new_queue(s, r, group, orphans);
@@ -256,8 +232,8 @@ bool reroute_internal_request(struct server *s, struct request *r)
         request_submit(s, r);
         return true;
     }
-    if (r->group.v == META_GROUP || (!request_database_was_swapped(s, r) &&
-                                     !cutover_keys_have_moved(s, r, decode_request_body(r)))) {
+    if (r->group.v == META_GROUP ||
+        (!request_database_was_swapped(s, r) && !cutover_keys_have_moved(s, r))) {
         r->routed_meta_version = s->meta.version;
         return false;
     }
@@ -275,11 +251,9 @@ void reroute_on_request_returned(struct server *s, struct request *r)
                                   c->last_reply != r->reply;
 
     if (may_be_overtaken || request_was_overtaken(r)) {
-        request_leave_state(s, r);
         request_finish(s, r, NULL, ERROR_CLOSED);
         return;
     }
-    request_leave_state(s, r);
     r->wait.keys_are_moving = true;
     /* The leader's cluster metadata differs from this server's. If this server is behind, the
      * request is rerouted as soon as newer metadata arrives. In case the leader is behind, resend
@@ -287,9 +261,8 @@ void reroute_on_request_returned(struct server *s, struct request *r)
     r->wait.resend_at.ns =
         s->now.ns + PAUSE_MS_MIN * NS_PER_MS +
         (r->wait.has_lock_wait ? 0 : (s->now.ns - r->created_at.ns) / PAUSE_AGE_DIVISOR);
-    request_enter_state(s, r, REQUEST_WAITING);
+    request_requeue(s, r);
     r->queue->has_deferred_request = true;
-    group_state_schedule_retry(s, server_group_state_ensure(s, r->group));
 }
 
 /* ---- requests that wait at a leader ---- */
@@ -305,7 +278,7 @@ static void wake_moved_lock_waiters(struct server *s, const struct group_state *
     while (hmap_next(&gs->route->wait_lists, &at, &resource_id, &value)) {
         const struct wait_list *list = value;
         for (const struct request_queue *q = list->first; q != NULL; q = q->list_next) {
-            if (cutover_keys_have_moved(s, q->first_waiting, decode_request_body(q->first_waiting)))
+            if (cutover_keys_have_moved(s, q->first_waiting))
                 buf_put(&moved, &q->first_waiting, sizeof(struct request *));
             else
                 q->first_waiting->routed_meta_version = s->meta.version;

@@ -71,7 +71,6 @@ static uint32_t encode_source_position(struct buf *out, struct group_id source,
 struct request *source_positions_new_request(struct server *s, const struct client_ctx *c,
                                              struct group_id destination, bool writes)
 {
-    struct request *r = request_new(s, FORWARD_POSITIONS, destination, 2);
     struct forward f = {.kind = FORWARD_POSITIONS, .resp_version = 2};
     struct buf watches = buf_new(s->mem);
     struct reshard_origin origin;
@@ -85,11 +84,10 @@ struct request *source_positions_new_request(struct server *s, const struct clie
         if (writes && in_source)
             f.n_watches += encode_source_position(&watches, p->group, p->last_write);
     }
-    forward_encode(&r->body, &f);
+    struct request *r = request_new(s, destination, &f);
     buf_put(&r->body, watches.at, watches.len);
     buf_free(&watches);
     r->reads_only = true;
-    r->read = READ_LINEARIZABLE;
     return r;
 }
 
@@ -154,20 +152,20 @@ static enum shard_refusal check_own_position(struct server *s, struct group_stat
 }
 
 enum shard_refusal evaluate_source_positions(struct server *s, struct group_state *gs,
-                                             struct request *r, struct forward f,
+                                             struct request *r,
                                              struct shard_reply_condition *condition)
 {
+    const struct decoded_request *d = request_decode(r);
     const struct shard_request q = {.now = s->wall, .ticket = r->serial};
     const enum shard_refusal refusal = shard_check_can_run(gs->shard, &q);
 
     if (refusal != SHARD_ACCEPTED) return refusal;
-    for (uint32_t i = 0; i < f.n_watches; i++) {
-        struct forward_watch w;
-        forward_next_watch(&f, &w);
+    for (uint32_t i = 0; i < d->n_watches; i++) {
+        const struct shard_watch w = d->watches[i];
         if (w.key.len != POSITION_KEY_BYTES) return SHARD_POSITION_LOST;
         const struct group_id source = {load_u32le(w.key.at)};
         const struct shard_position p = {
-            w.last_change, {load_u64le(w.key.at + 4)}, w.key.at[POSITION_KEY_BYTES - 1] != 0};
+            w.change, {load_u64le(w.key.at + 4)}, w.key.at[POSITION_KEY_BYTES - 1] != 0};
         switch (shard_reshard_check_position(gs->shard, source, &p)) {
         case POSITION_REACHED: break;
         case POSITION_LOST: return SHARD_POSITION_LOST;
@@ -329,9 +327,9 @@ static void on_adoption_confirmed(struct server *s, struct request *r,
 
     c->position_check_request = NULL;
     if (request_result_is_error(reply, error, ERROR_LOST))
-        client_record_lost_in_source(c, r->group);
+        client_ensure_position(c, r->group)->lost_in_source = true;
     else if (error == ERROR_NONE && reply->bytes.len == 0)
-        client_record_adoption_confirmed(c, r->group, cutover_adoption_round(&s->meta));
+        client_ensure_position(c, r->group)->confirmed_adoption = cutover_adoption_round(&s->meta);
     else
         return;
     s->route->retry_at = s->now;
@@ -344,11 +342,11 @@ static void on_positions_confirmed(struct server *s, struct request *r,
 
     c->position_check_request = NULL;
     if (request_result_is_error(reply, error, ERROR_LOST)) {
-        client_record_lost_in_source(c, r->group);
+        client_ensure_position(c, r->group)->lost_in_source = true;
     } else if (error == ERROR_NONE && reply->bytes.len == 0) {
         const struct shard_position seen = position_from_wire(&reply->position);
         client_record_position(c, r->group, &seen, false);
-        client_record_source_confirmed(c, r->group);
+        client_ensure_position(c, r->group)->is_source_confirmed = true;
     } else {
         return; /* The waiting request is retried periodically, which repeats this check. */
     }
@@ -376,7 +374,6 @@ enum shard_position_state source_positions_check(struct server *s, struct client
 
     struct request *r = c->position_check_request = source_positions_new_request(s, c, confirmer,
                                                                                  false);
-    r->origin = FROM_SERVER;
     r->on_done = confirmer.v == group.v ? on_positions_confirmed : on_adoption_confirmed;
     if (confirmer.v != group.v) r->position = client_seen_position(c, confirmer);
     r->ctx = c;
@@ -386,8 +383,6 @@ enum shard_position_state source_positions_check(struct server *s, struct client
 
 void source_positions_cancel_check(struct client_ctx *c)
 {
-    if (c->position_check_request == NULL) return;
-    c->position_check_request->on_done = NULL;
-    c->position_check_request->ctx = NULL;
+    request_cancel_callback(c->position_check_request);
     c->position_check_request = NULL;
 }

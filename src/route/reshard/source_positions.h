@@ -61,5 +61,5 @@ struct request *source_positions_new_request(struct server *s, const struct clie
 struct server_id source_positions_next_replica(const struct server *s, const struct request *r);
 /* Evaluates FORWARD_POSITIONS, like the other evaluate_ functions (request_eval.h). */
 enum shard_refusal evaluate_source_positions(struct server *s, struct group_state *gs,
-                                             struct request *r, struct forward f,
+                                             struct request *r,
                                              struct shard_reply_condition *condition);

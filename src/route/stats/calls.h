@@ -29,6 +29,7 @@
 #pragma once
 
 #include "base/buf.h"
+#include "base/dlist.h"
 #include "base/ids.h"
 #include "base/private_text.h"
 #include "data/command.h"
@@ -108,7 +109,7 @@ struct command_stats {
 
     struct pending_call *pending_call_pool;
     uint32_t n_pooled_calls;
-    struct slowlog_entry *slowlog_newest, *slowlog_oldest;
+    struct dlist slowlog; /* Of struct slowlog_entry, oldest first. */
     uint32_t slowlog_len;
     uint64_t slowlog_next_id;
 

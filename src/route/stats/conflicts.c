@@ -197,15 +197,10 @@ static bool conflicts_step(struct server *s, struct task *t)
         BYTES_OF("CONFLICTS"),
         {(const uint8_t *)text, format_i64(text, c->count)},
     };
-    struct request *r = request_new(s, FORWARD_COMMANDS, c->groups[c->group_index], 2);
     const struct forward head = {
-        .kind = FORWARD_COMMANDS,
-        .resp_version = 2,
         .caller = caller_encode_key_permissions(s, t->reply->client_ctx,
-                                                command_by_id(COMMAND_CONFLICTS), NULL),
-        .n_commands = 1};
-    forward_encode(&r->body, &head);
-    forward_put_command(&r->body, args, 2);
+                                                command_by_id(COMMAND_CONFLICTS), NULL)};
+    struct request *r = request_new_command(s, c->groups[c->group_index], head, args, 2);
     r->reads_only = true;
     r->read = READ_ANY;
     task_submit_request(s, t, r);

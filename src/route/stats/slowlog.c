@@ -15,7 +15,7 @@
 enum { SLOWLOG_ARG_BYTES_MAX = 128, SLOWLOG_GET_DEFAULT_COUNT = 10 };
 
 struct slowlog_entry {
-    struct slowlog_entry *older, *newer;
+    struct dlist_link link; /* Must be first, because entry_of() casts to it. */
     uint64_t id;
     struct wall_time at; /* The time of the reply. */
     uint64_t duration_us;
@@ -24,6 +24,11 @@ struct slowlog_entry {
     struct private_values command; /* The bytes follow the entry in its allocation. */
     size_t allocated_bytes;
 };
+
+static struct slowlog_entry *entry_of(struct dlist_link *link)
+{
+    return (struct slowlog_entry *)(void *)link;
+}
 
 /* ---- storing entries ---- */
 
@@ -63,13 +68,9 @@ void slowlog_encode_args(struct buf *out, const struct command *command, const s
 static void drop_oldest_entry(struct server *s)
 {
     struct command_stats *calls = &s->route->calls;
-    struct slowlog_entry *slow = calls->slowlog_oldest;
+    struct slowlog_entry *slow = entry_of(calls->slowlog.first);
 
-    calls->slowlog_oldest = slow->newer;
-    if (calls->slowlog_oldest != NULL)
-        calls->slowlog_oldest->older = NULL;
-    else
-        calls->slowlog_newest = NULL;
+    dlist_remove(&calls->slowlog, &slow->link);
     calls->slowlog_len--;
     mem_free(s->mem, slow, slow->allocated_bytes);
 }
@@ -90,12 +91,7 @@ void slowlog_add(struct server *s, const struct client_ctx *c, struct bytes enco
     slow->allocated_bytes = sizeof *slow + encoded_args.len;
     slow->command = (struct private_values){{(const uint8_t *)(slow + 1), encoded_args.len}};
     memcpy(slow + 1, encoded_args.at, encoded_args.len);
-    slow->older = calls->slowlog_newest;
-    if (slow->older != NULL)
-        slow->older->newer = slow;
-    else
-        calls->slowlog_oldest = slow;
-    calls->slowlog_newest = slow;
+    dlist_append(&calls->slowlog, &slow->link);
     calls->slowlog_len++;
     while (calls->slowlog_len > s->config.limits.slowlog_entries_max)
         drop_oldest_entry(s);
@@ -103,10 +99,10 @@ void slowlog_add(struct server *s, const struct client_ctx *c, struct bytes enco
 
 bool slowlog_get_entry(const struct server *s, uint32_t i, struct slowlog_entry_view *out)
 {
-    const struct slowlog_entry *slow = s->route->calls.slowlog_newest;
+    const struct slowlog_entry *slow = entry_of(s->route->calls.slowlog.last);
 
     for (; slow != NULL && i > 0; i--)
-        slow = slow->older;
+        slow = entry_of(slow->link.prev);
     if (slow == NULL) return false;
     *out = (struct slowlog_entry_view){slow->at, slow->duration_us, slow->command};
     return true;
@@ -114,7 +110,7 @@ bool slowlog_get_entry(const struct server *s, uint32_t i, struct slowlog_entry_
 
 void slowlog_free(struct server *s)
 {
-    while (s->route->calls.slowlog_oldest != NULL)
+    while (s->route->calls.slowlog.first != NULL)
         drop_oldest_entry(s);
 }
 
@@ -168,8 +164,8 @@ static uint32_t count_visible_entries(const struct command_stats *calls, const s
 {
     uint32_t n = 0;
 
-    for (const struct slowlog_entry *slow = calls->slowlog_newest; slow != NULL && n < count_max;
-         slow = slow->older)
+    for (const struct slowlog_entry *slow = entry_of(calls->slowlog.last);
+         slow != NULL && n < count_max; slow = entry_of(slow->link.prev))
         n += viewer_of_entry(c, via, slow).level != SEES_NOTHING;
     return n;
 }
@@ -180,7 +176,8 @@ static void reply_newest_entries(const struct command_stats *calls, const struct
     uint32_t left = count_visible_entries(calls, c, COMMAND_SLOWLOG_GET, count_max);
 
     reply_array(r, left);
-    for (const struct slowlog_entry *slow = calls->slowlog_newest; left > 0; slow = slow->older) {
+    for (const struct slowlog_entry *slow = entry_of(calls->slowlog.last); left > 0;
+         slow = entry_of(slow->link.prev)) {
         const struct viewer viewer = viewer_of_entry(c, COMMAND_SLOWLOG_GET, slow);
         if (viewer.level == SEES_NOTHING) continue;
         reply_slowlog_entry(r, slow, viewer);

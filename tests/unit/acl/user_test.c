@@ -298,6 +298,37 @@ static void acl_tests_leak_no_memory(void **state)
     assert_int_equal(mem.used, 0);
 }
 
+static void check_in_steps_agrees_with_check_in_one_piece(void **state)
+{
+    static const char *const rules[] = {"+@all ~*",
+                                        "+@all ~a*",
+                                        "+get ~*",
+                                        "+@all %W~a* %R~b*",
+                                        "+@all ~a* (+@all_~b*)",
+                                        "+@all ~a* (+mget_~a*_~b*)"};
+    static const char *const calls[] = {"mget a1 a2 a3", "mget a1 a2 b1", "mget b1 b2 b3",
+                                        "mset a1 b a2 b", "sunionstore a1 b1 b2"};
+
+    (void)state;
+    for (size_t i = 0; i < sizeof rules / sizeof *rules; i++) {
+        struct acl_user *user = make_user(rules[i]);
+        for (size_t k = 0; k < sizeof calls / sizeof *calls; k++) {
+            struct bytes args[WORDS_MAX];
+            char scratch[256];
+            const uint32_t n = split_words(calls[k], scratch, args);
+            const struct command *container, *c = command_find(args, n, &container);
+            struct acl_progress progress = {0};
+            struct acl_denial denial;
+            uint32_t n_steps = 1;
+
+            while (!acl_continue_check(user, c, args, n, &progress, 1))
+                assert_true(++n_steps <= n * user->n_selectors);
+            assert_int_equal(progress.is_permitted, acl_check_command(user, c, args, n, &denial));
+        }
+        acl_user_free(user);
+    }
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -306,6 +337,7 @@ int main(void)
         cmocka_unit_test(cluster_commands_are_admin_and_dangerous),
         cmocka_unit_test(keys_outside_the_arguments_need_the_commands_selector),
         cmocka_unit_test(user_is_unrestricted_only_if_no_check_can_fail),
+        cmocka_unit_test(check_in_steps_agrees_with_check_in_one_piece),
         cmocka_unit_test(errors_hide_passwords),
         cmocka_unit_test(rule_limits_are_exact_and_named_in_errors),
         cmocka_unit_test(stored_user_encoding_is_stable),

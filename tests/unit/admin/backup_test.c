@@ -444,14 +444,11 @@ void request_discover_leader(struct server *s, struct group_id group)
     (void)group;
 }
 
-struct request *request_new(struct server *s, enum forward_kind kind, struct group_id group,
-                            uint8_t resp)
+struct request *request_new_leader_check(struct server *s, struct group_id group)
 {
     struct request *q = mem_alloc_zeroed(s->mem, sizeof *q);
 
-    q->kind = kind;
     q->group = group;
-    q->resp = resp;
     q->body = buf_new(s->mem);
     return q;
 }
@@ -460,7 +457,6 @@ void request_submit(struct server *s, struct request *q)
 {
     (void)s;
     assert_null(fixture->leader_check);
-    assert_int_equal(q->read, READ_LINEARIZABLE);
     fixture->leader_check = q;
 }
 

@@ -282,6 +282,31 @@ static void peek_returns_key_of_next_complete_command(void **state)
     expect_peeked_args_after_key("*4\r\n$4\r\nZADD\r\n$1\r\nk\r\n$1\r\n7\r\n$1\r\nm\r\n", "7", "m");
 }
 
+static void kept_command_is_returned_again_after_the_input_moves(void **state)
+{
+    static const char text[] = "*2\r\n$3\r\nGET\r\n$1\r\nk\r\n*1\r\n$4\r\nPING\r\n";
+    enum { LEN = sizeof text - 1, FIRST_LEN = 20, N_COPIES = 3 };
+    uint8_t copies[N_COPIES][LEN];
+    struct mem mem = mem_for_test();
+    struct resp_parser p;
+    struct resp_parsed got;
+
+    (void)state;
+    resp_parser_init(&p, &mem);
+    for (size_t i = 0; i < 2 * N_COPIES; i++) {
+        const struct bytes in = {memcpy(copies[i / 2], text, LEN), LEN};
+        if (i > 0) resp_keep_command(&p, (struct bytes){copies[(i - 1) / 2], LEN}, FIRST_LEN);
+        assert_int_equal(resp_parse(&p, &default_limits, in, &got), RESP_COMMAND);
+        assert_int_equal(got.used, FIRST_LEN);
+        assert_int_equal(got.n_args, 2);
+        assert_ptr_equal(got.args[1].at, in.at + FIRST_LEN - 3);
+    }
+    const struct bytes rest = {copies[0] + FIRST_LEN, LEN - FIRST_LEN};
+    assert_int_equal(resp_parse(&p, &default_limits, rest, &got), RESP_COMMAND);
+    assert_true(got.n_args == 1 && bytes_equal(got.args[0], BYTES_OF("PING")));
+    resp_parser_free(&p);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -295,6 +320,7 @@ int main(void)
         cmocka_unit_test(incomplete_command_reports_needed_length),
         cmocka_unit_test(announced_sizes_allocate_no_memory),
         cmocka_unit_test(argument_table_shrinks_after_large_command),
+        cmocka_unit_test(kept_command_is_returned_again_after_the_input_moves),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

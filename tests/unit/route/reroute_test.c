@@ -26,22 +26,17 @@ static struct {
 
 /* ---- stubs for other modules: every key belongs to DESTINATION ---- */
 
-bool request_decode(struct server *s, struct forward f, struct decoded_request *d)
+const struct decoded_request *request_decode(struct request *r)
 {
-    (void)s, (void)f;
-    *d = (struct decoded_request){.n_commands = 0};
-    return true;
+    static const struct decoded_request no_commands;
+
+    (void)r;
+    return &no_commands;
 }
 
-void decoded_request_free(struct server *s, struct decoded_request *d)
+bool request_find_group_of_keys(const struct server *s, struct request *r, struct group_id *group)
 {
-    (void)s, (void)d;
-}
-
-bool request_find_group_of_keys(const struct server *s, uint8_t database,
-                                const struct decoded_request *d, struct group_id *group)
-{
-    (void)s, (void)database, (void)d;
+    (void)s, (void)r;
     group->v = DESTINATION;
     return true;
 }
@@ -52,11 +47,10 @@ const struct policy *policy_of_group(const struct server *s, struct group_id gro
     return &fixture.policy;
 }
 
-bool request_keys_belong_to_group(struct server *s, struct group_id group,
-                                  const struct decoded_request *d)
+bool request_keys_belong_to_group(const struct server *s, struct request *r)
 {
-    (void)s, (void)d;
-    return group.v == DESTINATION;
+    (void)s;
+    return r->group.v == DESTINATION;
 }
 
 bool request_database_was_swapped(const struct server *s, const struct request *r)
@@ -94,6 +88,24 @@ void request_finish(struct server *s, struct request *r, const struct forward_re
                     enum error_code error)
 {
     (void)s, (void)r, (void)reply, (void)error;
+    abort();
+}
+
+void request_finish_with_bytes(struct server *s, struct request *r, struct bytes bytes)
+{
+    (void)s, (void)r, (void)bytes;
+    abort();
+}
+
+void request_replace_body(struct request *r, struct buf body)
+{
+    (void)r, (void)body;
+    abort();
+}
+
+void request_requeue(struct server *s, struct request *r)
+{
+    (void)s, (void)r;
     abort();
 }
 
@@ -208,8 +220,7 @@ static void cutover_extends_timeout_of_write_on_locked_keys(void **state)
     setup(TIMEOUT_MS / 2);
     fixture.write.wait.hit_key_lock = true;
     advance_ms(100);
-    (void)cutover_handle_refusal(&fixture.s, &fixture.write,
-                                 (struct forward){.kind = FORWARD_COMMANDS});
+    (void)cutover_handle_refusal(&fixture.s, &fixture.write);
     assert_int_equal(remaining_ms(), TIMEOUT_MS - 100);
     teardown();
 }

@@ -27,14 +27,10 @@ static inline void module_states_attach(struct module_states *r, struct server *
     s->controller = &r->controller;
     s->admin = &r->admin;
     s->lifecycle = &r->lifecycle;
-    r->route.tasks.suspended.end = &r->route.tasks.suspended.first;
-    r->route.tasks.runnable.end = &r->route.tasks.runnable.first;
-    r->route.tasks.polling.end = &r->route.tasks.polling.first;
     if (gs == NULL) return;
     gs->route = &r->route_group;
     gs->controller = &r->controller_group;
     r->route_group.awaiting_end = &r->route_group.awaiting;
     r->route_group.request_queues_end = &r->route_group.request_queues;
-    r->route_group.replica_waits_end = &r->route_group.replica_waits;
     r->route_group.wait_lists = hmap_new(s->mem);
 }

@@ -31,6 +31,7 @@ struct stub_server *stub_server_new(void)
         .client_output_pause_bytes = 1 << 14,
         .client_input_bytes_max = 1 << 20,
         .value_bytes_max = 1 << 20,
+        .multi_work_max = 4096,
         .request_timeout_ns = 5 * NS_PER_SEC,
     };
     h->s.now.ns = NS_PER_SEC;

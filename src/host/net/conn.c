@@ -29,6 +29,9 @@ enum {
     /* Maximum number of consecutive reads from one connection, so that other connections
      * are not starved. */
     READS_MAX = 32,
+    /* Maximum total size of those reads. A large message is read into new memory, whose page faults
+     * take several milliseconds per MB on some machines. */
+    READ_BYTES_MAX = 1 << 20,
 };
 
 bool conn_is_client(const struct host_conn *c)
@@ -201,7 +204,9 @@ static bool check_receive_result(struct host_conn *c, ssize_t result)
  * TLS connection reads as much ciphertext as that buffer could hold. */
 static void read_until_drained(struct host_conn *c)
 {
-    for (int i = 0; i < READS_MAX && c->is_reading; i++) {
+    size_t left = READ_BYTES_MAX;
+
+    for (int i = 0; i < READS_MAX && left > 0 && c->is_reading; i++) {
         size_t capacity;
         uint8_t *at = c->net->events->get_read_buffer(c, &capacity);
         struct socket_transfer part = {.fd = c->fd, .at = at, .len = capacity};
@@ -210,6 +215,8 @@ static void read_until_drained(struct host_conn *c)
             part.at = c->net->tls.in;
             if (capacity > TLS_RECEIVE_BYTES) part.len = TLS_RECEIVE_BYTES;
         }
+        if (part.len > left) part.len = left;
+        left -= part.len;
         socket_batch_receive(c->net->batch, &part, 1);
         if (!check_receive_result(c, part.result)) return;
         const struct bytes received = {part.at, (size_t)part.result};

@@ -215,7 +215,8 @@ static void fill_send_buffer(struct shard *s, struct outgoing_snapshot *x)
         const size_t before = x->send_buffer.len;
         store_snapshot_read(x->snapshot, stream_offset(x), piece, &x->send_buffer,
                             &x->has_read_all);
-        if (x->send_buffer.len == before) return; /* The read was deferred. */
+        if (store_snapshot_is_skipping(x->snapshot)) x->last_reply_at = s->now;
+        if (x->send_buffer.len == before) return; /* Deleted records, or a deferred read. */
     }
 }
 
@@ -345,7 +346,9 @@ struct instant transfer_wake_time(const struct shard *s)
                                           : x->last_reply_at.ns + catch_up_timeout_ns(s, x->to) + 1;
         if (x->snapshot != NULL && x->is_rate_limited)
             at = s->now.ns + NS_PER_SEC / BURSTS_PER_SECOND / 4;
-        if (x->snapshot != NULL && x->receiver_offset > x->window.acked && !x->has_read_all)
+        if (x->snapshot != NULL &&
+            ((x->receiver_offset > x->window.acked && !x->has_read_all) ||
+             (store_snapshot_is_skipping(x->snapshot) && shard_send_space(s, x->to) > 0)))
             at = s->now.ns;
         if (x->session != NULL) at = snapshot_sender_wake_time(s, x).ns;
         if (wake.ns == 0 || at < wake.ns) wake.ns = at;

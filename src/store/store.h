@@ -369,10 +369,12 @@ void store_snapshot_read(struct store_snapshot *snap, uint64_t offset, size_t by
  * The receiver of a differential snapshot reads its old data in this way. */
 struct store_snapshot *store_snapshot_open_lenient(struct store *s);
 /* Sets *record to the next record of the snapshot stream and *position to its sort position. The
- * record is valid until the next call, and is empty if a corrupt record was omitted. Only the last
- * record includes its checksum, so equal items give equal records. Returns false at the end, or if
- * the snapshot has failed. Do not mix this function with store_snapshot_read(). */
+ * record is valid until the next call, and is empty after a corrupt record or many deleted ones.
+ * Only the last record includes its checksum, so equal items give equal records. Returns false at
+ * the end, or if the snapshot has failed. Do not mix this function with store_snapshot_read(). */
 bool store_snapshot_next(struct store_snapshot *snap, uint64_t *position, struct bytes *record);
+/* Returns whether the last read has stopped early because it has passed many deleted records. */
+bool store_snapshot_is_skipping(const struct store_snapshot *snap);
 /* Appends a record from store_snapshot_next() to `stream`, in the form that store_install_receive()
  * accepts. *last_checksum is the checksum of the previous record, or 0. */
 void store_snapshot_append_record(struct buf *stream, struct bytes record, uint64_t *last_checksum);

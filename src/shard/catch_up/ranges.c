@@ -5,6 +5,7 @@
 #include "base/check.h"
 #include "base/hash.h"
 #include "base/mutation.h"
+#include "data/item.h"
 
 enum {
     VARINT_BYTES_MAX = 10,
@@ -32,7 +33,8 @@ static uint32_t range_hash(const struct buf *range, uint64_t seed)
 
 /* ---- fragments and ranges ---- */
 
-/* Returns whether there is another fragment, whose position is then scan->at. */
+/* Returns whether there is another fragment, whose position is then scan->at. The result is also
+ * false if the source has paused, which sets scan->is_paused. */
 static bool has_fragment(struct fragment_scan *scan)
 {
     const struct record_source *source = &scan->source;
@@ -42,6 +44,9 @@ static bool has_fragment(struct fragment_scan *scan)
     scan->has_record = source->next != NULL && source->next(source->ctx, &place, &scan->rest);
     scan->has_ended = !scan->has_record;
     scan->has_begun = false;
+    scan->is_paused = scan->has_record && scan->rest.len == 0;
+    scan->has_record &= !scan->is_paused;
+    if (scan->is_paused) scan->work += WALK_STEPS;
     /* Positions never decrease, even if the old data is corrupt. */
     if (scan->has_record && place > scan->at.place) scan->at = (struct range_position){place, 0};
     return scan->has_record;
@@ -63,13 +68,14 @@ static void read_fragment(struct fragment_scan *scan, struct buf *out)
     scan->work += 1 + len / UNIT_BYTES;
 }
 
-/* Replaces the contents of `out` with the next range. Returns false at the end. */
+/* Replaces the contents of `out` with the next range. Returns false at the end, or if the source
+ * has paused. The next call then continues that range. */
 static bool read_range(struct fragment_scan *scan, uint32_t range_bytes, struct buf *out)
 {
-    out->len = 0;
-    while (out->len < range_bytes && has_fragment(scan))
+    if (!scan->is_paused) out->len = 0;
+    while (has_fragment(scan) && out->len < range_bytes)
         read_fragment(scan, out);
-    return out->len > 0;
+    return out->len > 0 && !scan->is_paused;
 }
 
 /* Returns the end position for the range that was just read. Any position up to the next fragment
@@ -136,8 +142,10 @@ uint64_t range_summarize(struct range_summarizer *z, uint64_t units, struct buf 
     const uint64_t before = z->scan.work;
 
     while (!z->is_done && z->scan.work - before < units) {
-        z->is_done = !read_range(&z->scan, z->range_bytes, &z->range);
-        if (z->is_done) break;
+        if (!read_range(&z->scan, z->range_bytes, &z->range)) {
+            z->is_done = !z->scan.is_paused;
+            continue;
+        }
         const struct range_position end = choose_range_end(&z->scan);
         encode_summary(out, z->end, end, range_hash(&z->range, z->seed));
         z->end = end;
@@ -218,6 +226,7 @@ static void encode_next_fragment(struct range_encoder *e, struct buf *out)
 {
     const bool has_more = has_fragment(&e->scan);
 
+    if (e->scan.is_paused) return;
     if (has_more && (e->state == RANGE_NONE_LEFT || is_before(e->scan.at, e->end))) {
         read_fragment(&e->scan, e->state == RANGE_COMPARED ? &e->range : &e->literal);
         if (e->range.len <= LONGEST_RANGE_BYTES) return;
@@ -233,7 +242,10 @@ static void encode_next_fragment(struct range_encoder *e, struct buf *out)
 
 static void omit_record(struct range_encoder *e)
 {
-    e->n_to_omit = has_fragment(&e->scan) ? e->n_to_omit - 1 : 0;
+    const bool has_more = has_fragment(&e->scan);
+
+    if (e->scan.is_paused) return;
+    e->n_to_omit = has_more ? e->n_to_omit - 1 : 0;
     e->scan.has_record = false;
     e->scan.work += 1 + e->scan.rest.len / UNIT_BYTES;
 }
@@ -351,7 +363,7 @@ bool range_can_apply_edits(const struct range_decoder *d, struct bytes edits, ui
 static bool apply_range(struct range_decoder *d, const struct range_edit *edit)
 {
     if (d->unverified_bytes >= COPY_BYTES) return false;
-    if (!read_range(&d->scan, d->range_bytes, &d->range)) return false;
+    if (!read_range(&d->scan, d->range_bytes, &d->range)) return d->scan.is_paused;
     if (d->ranges_done++ < edit->skip) return true;
     d->checksum = hash64_seed(buf_bytes(&d->range), d->checksum);
     buf_put(&d->out.buf, d->range.at, d->range.len);

@@ -39,7 +39,8 @@ enum {
 /* Provides records in ascending order of their places. */
 struct record_source {
     /* Gets the next record, which stays valid until the next call. Returns false at the
-     * end. NULL stands for a source without records. */
+     * end. An empty record is a pause: the source has done much work, and has no record yet.
+     * NULL stands for a source without records. */
     bool (*next)(void *ctx, uint64_t *place, struct bytes *record);
     void *ctx;
 };
@@ -53,7 +54,7 @@ struct fragment_scan {
     struct record_source source;
     struct range_position at; /* The position of the next fragment. */
     struct bytes rest;        /* The part of the current record that is not read yet. */
-    bool has_record, has_begun, has_ended;
+    bool has_record, has_begun, has_ended, is_paused;
     uint64_t work;
 };
 

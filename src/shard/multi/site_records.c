@@ -44,8 +44,11 @@ static void translate_writers(struct site_record_reader *r, struct stored_cell *
 bool site_records_append_next(struct site_record_reader *r, struct buf *out,
                               struct stored_cell *cell)
 {
-    r->has_ended = !store_next_cell(r->store, &r->walk, &r->value_buf, cell);
-    if (r->has_ended) return false;
+    if (!store_next_cell(r->store, &r->walk, &r->value_buf, cell)) {
+        r->has_ended = !r->walk.is_paused;
+        return false;
+    }
+    r->has_ended = false;
     r->count++;
     store_cell_apply_bulk_writes(r->store, cell, r->format, &r->value_buf);
     if (r->writers != NULL) translate_writers(r, cell);
@@ -94,7 +97,7 @@ static bool next_record(void *ctx, uint64_t *place, struct bytes *record)
     r->first.len = 0;
     if (record->len > 0) return true;
     r->record.len = 0;
-    if (!r->has_ended && site_records_append_next(r, &r->record, &cell))
+    if (!r->has_ended && (site_records_append_next(r, &r->record, &cell) || r->walk.is_paused))
         *place = r->walk.position.v;
     else if (append_inherited_item(r))
         *place = r->item_position.v;

@@ -204,6 +204,10 @@ void site_merge_local_cells(struct shard *s, struct site_receiver *t)
     for (const uint64_t end = site_budget_step_end(s); site_step_has_budget(s, end);) {
         if (are_all_merged ||
             !store_next_cell(t->local_checkpoint, &t->local_walk, &t->value_buf, &our)) {
+            if (t->local_walk.is_paused && !are_all_merged) {
+                site_budget_spend(s, WALK_STEPS);
+                continue;
+            }
             t->phase = TRANSFER_COPY_SYSTEM_ITEMS;
             t->system_from = system_kind_start(0);
             return;

@@ -65,6 +65,10 @@ static void fill_part(struct shard *s, struct site_sender *g)
     for (const uint64_t end = site_budget_step_end(s);
          g->is_filling_part && site_step_has_budget(s, end);) {
         if (!site_records_append_next(&g->records, &g->part, &cell)) {
+            if (g->records.walk.is_paused) {
+                site_budget_spend(s, WALK_STEPS);
+                continue;
+            }
             g->part.at[g->last_flag_offset] = 1;
             g->is_filling_part = false;
             break;

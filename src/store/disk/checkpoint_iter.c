@@ -43,7 +43,7 @@ static enum item_read enter_record(struct checkpoint_iter *it, struct checkpoint
 enum item_read checkpoint_iter_seek(struct checkpoint_iter *it, const struct engine_key *from,
                                     struct checkpoint_record *out)
 {
-    it->must_seek = false;
+    it->must_seek = it->has_gaps = false;
     it->kv.ops->release(it->reader, NULL, 0);
     if (!it->kv.ops->seek(it->reader, engine_key_bytes(from), &out->key, &out->value))
         return ITEM_READ_END;
@@ -63,20 +63,29 @@ enum item_read checkpoint_iter_next(struct checkpoint_iter *it, struct checkpoin
     return enter_record(it, out);
 }
 
-enum item_read checkpoint_iter_next_or_pause(struct checkpoint_iter *it,
-                                             struct checkpoint_record *out)
+static bool move_with_gaps(struct checkpoint_iter *it, struct checkpoint_record *out)
 {
-    const struct kv_ops *ops = it->kv.ops;
     struct engine_key from = it->key;
 
-    if (it->root.gen == 0 || ops->seek_with_gaps == NULL) return checkpoint_iter_next(it, out);
+    if (it->has_gaps && !it->must_seek) return it->kv.ops->next(it->reader, &out->key, &out->value);
     if (from.len == 0)
         engine_key_for_prefix(&from, 'D', it->root.gen);
     else if (!it->must_seek && from.len < KV_KEY_MAX)
         from.at[from.len++] = 0;
+    it->has_gaps = true;
+    return it->kv.ops->seek_with_gaps(it->reader, engine_key_bytes(&from), 0, &it->steps, &out->key,
+                                      &out->value);
+}
+
+static enum item_read pass_deleted_records(struct checkpoint_iter *it,
+                                           struct checkpoint_record *out)
+{
+    const struct kv_ops *ops = it->kv.ops;
+
+    if (it->root.gen == 0 || ops->seek_with_gaps == NULL) return checkpoint_iter_next(it, out);
     ops->release(it->reader, NULL, 0);
-    bool more = ops->seek_with_gaps(it->reader, engine_key_bytes(&from), 0, &it->steps, &out->key,
-                                    &out->value);
+    bool more = move_with_gaps(it, out);
+    it->must_seek = false;
     while (more && kv_is_at_gap(ops, it->reader) && it->steps > 0)
         more = ops->next(it->reader, &out->key, &out->value);
     if (!more || !engine_key_has_prefix(out->key, 'D', it->root.gen)) return ITEM_READ_END;
@@ -87,20 +96,21 @@ enum item_read checkpoint_iter_next_or_pause(struct checkpoint_iter *it,
     return ITEM_READ_PAUSED;
 }
 
-bool checkpoint_iter_try_next(struct checkpoint_iter *it, bool may_defer,
-                              struct checkpoint_record *out, enum item_read *result)
+enum item_read checkpoint_iter_next_or_pause(struct checkpoint_iter *it, bool may_defer,
+                                             struct checkpoint_record *out)
 {
     struct kv_deferral deferral = {may_defer, false,
                                    it->fetcher.shared != NULL ? &it->fetcher : NULL};
 
     it->kv.ops->set_deferral(it->reader, &deferral);
-    *result = checkpoint_iter_next(it, out);
+    const enum item_read result = pass_deleted_records(it, out);
     it->kv.ops->set_deferral(it->reader, NULL);
-    if (!deferral.has_deferred) return true;
+    it->is_deferred = deferral.has_deferred;
+    if (!it->is_deferred) return result;
     /* The current key is a placeholder: the first unread key, followed by one byte. */
     it->key.len--;
     it->must_seek = true;
-    return false;
+    return ITEM_READ_PAUSED;
 }
 
 struct data_key checkpoint_iter_data_key(const struct checkpoint_iter *it)

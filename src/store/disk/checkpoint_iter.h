@@ -23,8 +23,10 @@ struct checkpoint_iter {
     struct engine_key key; /* The key of the current record. Empty before the first record. */
     uint32_t next_piece;   /* The number of pieces that were read of the current record's value. */
     uint64_t length;       /* The length of that value. */
-    bool must_seek;        /* A read was deferred, and `key` is where the iteration continues. */
-    int64_t steps;         /* The budget that remains until the next ITEM_READ_PAUSED. */
+    bool must_seek;   /* The iterator has paused, and `key` is where the iteration continues. */
+    bool is_deferred; /* The reason for the pause is a deferred read. */
+    bool has_gaps;    /* The engine's cursor was placed by seek_with_gaps(). */
+    int64_t steps;    /* The budget that remains until the next ITEM_READ_PAUSED. */
     struct kv_fetcher fetcher; /* A copy of the store's fetcher, or all zeros. */
 };
 
@@ -55,13 +57,10 @@ void checkpoint_iter_close(struct checkpoint_iter *it, struct mem *mem);
 
 /* Moves to the next record, or to the first record in the first call. */
 enum item_read checkpoint_iter_next(struct checkpoint_iter *it, struct checkpoint_record *out);
-/* Like checkpoint_iter_next(), but if `may_defer` is set, returns false after a deferred
- * read. The iterator then has no current record, and the next call repeats the read. */
-MUST_USE bool checkpoint_iter_try_next(struct checkpoint_iter *it, bool may_defer,
-                                       struct checkpoint_record *out, enum item_read *result);
 /* Like checkpoint_iter_next(), but returns ITEM_READ_PAUSED whenever it has passed many deleted
- * records. Only checkpoint_iter_seek() may be mixed with this function. */
-enum item_read checkpoint_iter_next_or_pause(struct checkpoint_iter *it,
+ * records and, if `may_defer` is set, after a deferred read. The iterator then has no
+ * current record. checkpoint_iter_next() may follow only after checkpoint_iter_seek(). */
+enum item_read checkpoint_iter_next_or_pause(struct checkpoint_iter *it, bool may_defer,
                                              struct checkpoint_record *out);
 /* Moves to the first record whose key is at least `from`. */
 enum item_read checkpoint_iter_seek(struct checkpoint_iter *it, const struct engine_key *from,

@@ -160,16 +160,16 @@ static struct bytes current_key(const struct store_export *x, const struct item_
                                              : checkpoint_iter_data_key(&x->from.iter).suffix;
 }
 
-/* Returns false after the last key, or if the read was deferred (checkpoint_iter.must_seek). */
+/* Returns false after the last key, or if the iterator has paused (checkpoint_iter.must_seek). */
 static bool next_user_key(struct store_export *x, struct item_record *out)
 {
     struct checkpoint_record record;
-    enum item_read result;
+    const enum item_read result = checkpoint_iter_next_or_pause(&x->from.iter, x->may_defer,
+                                                                &record);
 
-    if (!checkpoint_iter_try_next(&x->from.iter, x->may_defer, &record, &result)) return false;
     /* Stop after the user keys. The internal records (system items) and B+tree pages that
      * sort after them are not exported as keys. */
-    if (result == ITEM_READ_END ||
+    if (result == ITEM_READ_END || result == ITEM_READ_PAUSED ||
         (record.has_position && !checkpoint_record_is(&record, POSITION_KEY)))
         return false;
     if (result == ITEM_READ_CORRUPT) checkpoint_fail_on_record(&x->from, record.key);

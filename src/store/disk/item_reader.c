@@ -66,7 +66,7 @@ enum item_read item_reader_next(struct item_reader *r, struct stored_item *out)
 
     if (r->item.len > 0) result = checkpoint_iter_seek(&r->iter, &r->item, &record);
     r->item.len = 0;
-    if (result != ITEM_READ_END) result = checkpoint_iter_next_or_pause(&r->iter, &record);
+    if (result != ITEM_READ_END) result = checkpoint_iter_next_or_pause(&r->iter, false, &record);
     if (result == ITEM_READ_PAUSED) return result;
     if (result != ITEM_READ_END && !checkpoint_record_is(&record, POSITION_PAGE)) {
         if (result == ITEM_READ_CORRUPT) return report_corrupt(r, record.key);

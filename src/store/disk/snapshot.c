@@ -153,10 +153,8 @@ static void put_end(struct store_snapshot *snap)
 static void put_next_item(struct store_snapshot *snap, bool may_defer)
 {
     struct checkpoint_record item;
-    enum item_read result;
 
-    if (!checkpoint_iter_try_next(&snap->iter, may_defer, &item, &result)) return;
-    switch (result) {
+    switch (checkpoint_iter_next_or_pause(&snap->iter, may_defer, &item)) {
     case ITEM_READ_OK: put_item(snap, &item); break;
     case ITEM_READ_CORRUPT: handle_corrupt_record(snap, item.key); break;
     case ITEM_READ_END: put_end(snap); break;
@@ -215,6 +213,11 @@ void store_snapshot_read(struct store_snapshot *snap, uint64_t offset, size_t by
     if (len > 0) buf_put(out, snap->window.at + from, len);
     *end = snap->state == AT_END && len == left;
     trim_window(snap, offset, bytes_max);
+}
+
+bool store_snapshot_is_skipping(const struct store_snapshot *snap)
+{
+    return snap->iter.must_seek && !snap->iter.is_deferred;
 }
 
 bool store_snapshot_next(struct store_snapshot *snap, uint64_t *position, struct bytes *record)

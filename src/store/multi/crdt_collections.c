@@ -240,11 +240,13 @@ bool store_next_cell(struct store *s, struct cell_iter *w, struct buf *scratch,
                      struct stored_cell *out)
 {
     struct store_crdt_collection sb;
-    struct key_position position;
+    struct key_walk keys = {
+        .at = w->position, .skip = w->skip, .steps = WALK_STEPS, .includes_tombstones = true};
     struct item item;
 
-    while (store_next_key_or_tombstone(s, w->position, w->skip, &position, &out->key, &item)) {
-        if (position.v != w->position.v) *w = (struct cell_iter){.position = position};
+    w->is_paused = false;
+    while (store_walk(s, &keys, &out->key, &item)) {
+        if (keys.at.v != w->position.v) *w = (struct cell_iter){.position = keys.at};
         if (!meta_is_crdt_collection(item.meta)) {
             out->name = CELL_STRING;
             out->bytes = (struct encoded_cell){
@@ -260,6 +262,7 @@ bool store_next_cell(struct store *s, struct cell_iter *w, struct buf *scratch,
         w->skip++;
         w->rank = 0;
     }
+    if (keys.is_paused) *w = (struct cell_iter){.position = keys.at, .is_paused = true};
     return false;
 }
 

@@ -58,6 +58,7 @@ struct cell_iter {
     struct key_position position;
     uint32_t skip;
     uint64_t rank;
+    bool is_paused;
 };
 struct stored_cell {
     struct bytes key;
@@ -65,7 +66,8 @@ struct stored_cell {
     struct encoded_cell bytes;
 };
 /* Gets the CRDT state of the next key or element, including tombstones. Returns false at
- * the end. A large value is copied into the buffer `scratch`. */
+ * the end, or with w->is_paused set after passing many deleted records. A large value is
+ * copied into the buffer `scratch`. */
 bool store_next_cell(struct store *s, struct cell_iter *w, struct buf *scratch,
                      struct stored_cell *out);
 /* Applies the key's pending bulk writes (data/multi/crdt_bulk.h) to a cell that store_read_cell()

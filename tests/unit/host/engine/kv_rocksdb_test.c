@@ -11,9 +11,14 @@
 #include <unistd.h>
 
 #include "base/prng.h"
+#include "data/backup_format.h"
 #include "host/engine/files.h"
 #include "host/engine/rocksdb_state.h"
+#include "mem_test_alloc.h"
+#include "store/corruption.h"
+#include "store/disk/export.h"
 #include "store/disk/sample_records.h"
+#include "store/multi/crdt_collections.h"
 #include "store/store_suite.h"
 
 static struct kv_rocksdb *engine;
@@ -414,6 +419,77 @@ static void a_cursor_with_gaps_passes_deleted_records_in_steps(void **state)
     kv.ops->reader_close(engine, older);
 }
 
+enum { KEPT_EVERY = 30000 };
+
+static void apply_and_checkpoint(struct store *s, struct log_index index, enum effect_kind kind)
+{
+    uint8_t key[18];
+
+    for (uint64_t i = 0; i < NUMBERED_RECORDS; i++)
+        if (kind == EFFECT_PUT || i % KEPT_EVERY != 0)
+            store_apply(s, index,
+                        &(struct effect){.kind = kind,
+                                         .flags = kind == EFFECT_PUT ? EFFECT_CREATED : 0,
+                                         .type = ITEM_STRING,
+                                         .key = numbered_key(key, i)});
+    struct kv_job *job = store_checkpoint_job(s, &(struct store_base){index, {1}, BYTES_OF("")});
+    assert_int_equal(kv_rocksdb_run_job(engine, job), 0);
+    store_job_done(s, job, 0);
+}
+
+/* Checks that few deleted records were passed since the previous call. */
+static void assert_few_skips(rocksdb_perfcontext_t *counters)
+{
+    assert_in_range(rocksdb_perfcontext_metric(counters, rocksdb_internal_delete_skipped_count), 0,
+                    NUMBERED_RECORDS / 4);
+    rocksdb_perfcontext_reset(counters);
+}
+
+static void transfers_pass_deleted_records_in_steps(void **state)
+{
+    const uint64_t n_kept = (NUMBERED_RECORDS + KEPT_EVERY - 1) / KEPT_EVERY;
+    rocksdb_perfcontext_t *counters = rocksdb_perfcontext_create();
+    struct mem mem = mem_for_test();
+    struct store_read_cache cache = {0};
+    const struct store_config config = {.group = {1}, .kv = kv, .mem = &mem, .read_cache = &cache};
+    struct buf out = buf_new(&mem);
+    struct stored_cell cell;
+    struct bytes record;
+    uint64_t n = 0, position;
+    bool found;
+
+    (void)state;
+    struct store *s = store_open(&config, &found);
+    apply_and_checkpoint(s, (struct log_index){1}, EFFECT_PUT);
+    struct kv_reader *older = kv.ops->reader_open(engine);
+    apply_and_checkpoint(s, (struct log_index){2}, EFFECT_DELETE);
+    store_free(s);
+    s = store_open(&config, &found);
+    rocksdb_perfcontext_reset(counters);
+
+    struct store_snapshot *snap = store_snapshot_open(s);
+    for (; store_snapshot_next(snap, &position, &record); assert_few_skips(counters))
+        n += record.len > 0;
+    assert_false(store_snapshot_failed(snap));
+    assert_int_equal(n, 1 + n_kept + 1); /* With the header and the end. */
+    store_snapshot_close(snap);
+
+    struct store_export *x = store_export_open(&mem, kv, config.group);
+    while (store_export_read(x, 4 * BACKUP_RECORD_MAX, &out))
+        assert_few_skips(counters);
+    assert_false(store_export_failed(x, &record)); /* The export checks the number of keys. */
+    store_export_close(x);
+
+    struct cell_iter cells = {0};
+    for (n = 0; (found = store_next_cell(s, &cells, &out, &cell)) || cells.is_paused; n += found)
+        assert_few_skips(counters);
+    assert_int_equal(n, n_kept);
+    buf_free(&out);
+    store_free(s);
+    kv.ops->reader_close(engine, older);
+    rocksdb_perfcontext_destroy(counters);
+}
+
 static void release_keeps_named_records_and_cursor(void **state)
 {
     (void)state;
@@ -733,6 +809,7 @@ int main(void)
         TEST(remove_prefix_leaves_neighbours_and_older_readers),
         TEST(a_seek_finds_the_same_key_from_any_cursor_position),
         TEST(a_cursor_with_gaps_passes_deleted_records_in_steps),
+        TEST(transfers_pass_deleted_records_in_steps),
         TEST(release_keeps_named_records_and_cursor),
         TEST(a_fetch_brings_a_record_into_the_cache),
         TEST(a_scan_that_misses_the_cache_returns_every_record),

@@ -34,6 +34,22 @@ static bool next_record(void *ctx, uint64_t *position, struct bytes *record)
     return true;
 }
 
+static uint32_t pauses_every, n_pauses;
+
+/* Pauses now and then, as a source does that passes deleted records. Each source pauses at other
+ * records. */
+static bool next_record_or_pause(void *ctx, uint64_t *position, struct bytes *record)
+{
+    static uint32_t n_calls;
+
+    if (pauses_every == 0 || ++n_calls % pauses_every != 0)
+        return next_record(ctx, position, record);
+    n_pauses++;
+    *position = 0;
+    record->len = 0;
+    return true;
+}
+
 struct session_pair {
     struct shard_world *w;
     struct shard *shard;
@@ -58,14 +74,14 @@ static struct session_pair *pair_new(const struct record_generator *sent,
                                            .peer = {2},
                                            .is_sender = true,
                                            .is_initiator = true,
-                                           .records = {next_record, &p->sent},
+                                           .records = {next_record_or_pause, &p->sent},
                                        });
-    p->receiver = catch_up_new(p->shard,
-                               &(struct catch_up_config){
-                                   .peer = {2},
-                                   .old = {{next_record, &p->old[0]}, {next_record, &p->old[1]}},
-                                   .record_bytes_max = sizeof sent->record,
-                               });
+    p->receiver = catch_up_new(p->shard, &(struct catch_up_config){
+                                             .peer = {2},
+                                             .old = {{next_record_or_pause, &p->old[0]},
+                                                     {next_record_or_pause, &p->old[1]}},
+                                             .record_bytes_max = sizeof sent->record,
+                                         });
     return p;
 }
 
@@ -83,7 +99,10 @@ static void step_session(struct session_pair *p, struct catch_up *from, struct c
     struct buf message = buf_new(&p->w->mem);
     uint64_t space = UINT64_MAX;
 
-    assert_in_range(catch_up_scan(from, 1000), 0, 1100);
+    n_pauses = 0;
+    const uint64_t work = catch_up_scan(from, 1000);
+    assert_in_range(n_pauses, 0, 1);
+    assert_in_range(work - n_pauses * WALK_STEPS, 0, 1100);
     for (; catch_up_next_message(from, &space, &message); message.len = 0) {
         p->message_bytes += message.len;
         if (p->loses_every != 0 && prng_below(&p->w->prng, p->loses_every) == 0) continue;
@@ -158,6 +177,19 @@ static void lost_messages_are_sent_again(void **state)
         assert_int_equal(run_transfer_and_verify(p), CATCH_UP_COMPLETE);
         pair_free(p);
     }
+}
+
+static void sources_may_pause_at_any_record(void **state)
+{
+    (void)state;
+    for (pauses_every = 2; pauses_every < 100; pauses_every += 47) {
+        struct session_pair *p = pair_new(
+            &(struct record_generator){.n = 1000, .record_bytes = 240, .changes_every = 9},
+            &(struct record_generator){.n = 1000, .record_bytes = 240, .skips_every = 50});
+        assert_int_equal(run_transfer_and_verify(p), CATCH_UP_COMPLETE);
+        pair_free(p);
+    }
+    pauses_every = 0;
 }
 
 static void old_data_that_changes_between_the_scans_fails_verification(void **state)
@@ -434,6 +466,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(catch_up_traffic_is_proportional_to_difference),
         cmocka_unit_test(lost_messages_are_sent_again),
+        cmocka_unit_test(sources_may_pause_at_any_record),
         cmocka_unit_test(old_data_that_changes_between_the_scans_fails_verification),
         cmocka_unit_test(high_latency_sender_keeps_8_mb_in_flight),
         cmocka_unit_test(catch_up_uses_small_steps_when_memory_is_full),

@@ -3,6 +3,7 @@
 #include "base/hmap.h"
 
 #include "base/check.h"
+#include "base/in_steps.h"
 
 enum { HMAP_CAP_MIN = 8 };
 
@@ -45,14 +46,20 @@ void *hmap_find(const struct hmap *map, uint64_t key)
     return find_cell(map, key)->value;
 }
 
+/* A temporary map (temporary.h) belongs to one function, which may therefore be suspended here. */
 static void grow_table(struct hmap *map)
 {
     const struct hmap old = *map;
+    const bool is_temporary = map->mem->parent != NULL;
 
     map->cap = old.cap > 0 ? old.cap * 2 : HMAP_CAP_MIN;
-    map->cells = mem_alloc_zeroed(map->mem, (size_t)map->cap * sizeof *map->cells);
-    for (uint64_t i = 0; i < old.cap; i++)
+    const size_t size = (size_t)map->cap * sizeof *map->cells;
+    map->cells = is_temporary ? mem_alloc(map->mem, size) : mem_alloc_zeroed(map->mem, size);
+    if (is_temporary) fill_in_steps(map->mem, map->cells, 0, size);
+    for (uint64_t i = 0; i < old.cap; i++) {
+        if (is_temporary) coroutine_charge(map->mem, 1);
         if (old.cells[i].value != NULL) *find_cell(map, old.cells[i].key) = old.cells[i];
+    }
     mem_free(map->mem, old.cells, (size_t)old.cap * sizeof *old.cells);
 }
 

@@ -133,10 +133,10 @@ uint64_t eval_string_len(const struct command_call *call, const struct item *ite
                                                        : item->value.len;
 }
 
-void eval_read_string_range(const struct command_call *call, struct bytes key,
-                            const struct item *item, uint64_t from, uint64_t len, struct buf *out)
+static inline void read_string_part(const struct command_call *call, struct bytes key,
+                                    const struct item *item, uint64_t from, uint64_t len,
+                                    struct buf *out)
 {
-    if (len == 0) return;
     if (UNLIKELY(item->type == ITEM_CHUNKED_STRING)) {
         chunked_string_read(call, item, from, len, out);
         return;
@@ -146,6 +146,30 @@ void eval_read_string_range(const struct command_call *call, struct bytes key,
         buf_put(out, item->value.at + from, len);
     else
         call->view->read_value(call->view->ctx, key, from, len, out);
+}
+
+void eval_read_string_range(const struct command_call *call, struct bytes key,
+                            const struct item *item, uint64_t from, uint64_t len, struct buf *out)
+{
+    enum { PART_BYTES = 1 << 20 }; /* The storage engine reads a value in pieces of this size. */
+
+    if (LIKELY(len <= UNCHARGED_BYTES)) {
+        if (len > 0) read_string_part(call, key, item, from, len, out);
+        return;
+    }
+    buf_reserve(out, len);
+    for (uint64_t end = from + len, n; from < end; from += n) {
+        n = min_u64(end - from, PART_BYTES - from % PART_BYTES);
+        coroutine_charge(out->mem, n / BYTES_PER_WORK);
+        read_string_part(call, key, item, from, n, out);
+    }
+}
+
+void eval_reply_bulk(const struct command_call *call, struct bytes value)
+{
+    reply_bulk_begin(call->reply, value.len);
+    buf_put_in_steps(call->reply->out, value);
+    reply_bulk_end(call->reply);
 }
 
 static uint64_t reply_len(const struct command_call *call)

@@ -8,7 +8,7 @@
  * it emits an effect. */
 #pragma once
 
-#include "base/coroutine.h"
+#include "base/in_steps.h"
 #include "data/command.h"
 
 /* Calls run(arg) through view->run_guarded, if there is one. Returns false if a corrupt record has
@@ -34,6 +34,8 @@ uint64_t eval_string_len(const struct command_call *call, const struct item *ite
  * in memory, on disk or in chunks. */
 void eval_read_string_range(const struct command_call *call, struct bytes key,
                             const struct item *item, uint64_t from, uint64_t len, struct buf *out);
+/* Works like reply_bulk(), but copies a large value in steps. */
+void eval_reply_bulk(const struct command_call *call, struct bytes value);
 /* Appends a string value to the reply. If the reply would become too large, writes
  * nothing and returns the error code. */
 enum error_code eval_try_reply_string(const struct command_call *call, struct bytes key,
@@ -173,7 +175,7 @@ static inline void eval_count_element(const struct command_call *call)
 {
     enum { ELEMENT_WORK = 4 };
 
-    if (UNLIKELY(call->view->is_in_steps)) coroutine_charge(call->reply->out->mem, ELEMENT_WORK);
+    coroutine_charge(call->reply->out->mem, ELEMENT_WORK);
 }
 
 /* Returns an empty buffer that the command must free before it returns. Data that a command

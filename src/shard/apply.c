@@ -6,17 +6,24 @@
  * one shard leaves some budget for the others. Every replica makes some progress in each
  * iteration, and the next iteration follows immediately if entries remain.
  *
- * A large entry is applied in several steps, and so is a small entry that removes large
- * ranges of elements. Between the steps the memtable holds a part of the entry, and
+ * A large entry is applied in several steps, and so is a small entry whose effects change
+ * many pages. Between the steps the memtable holds a part of the entry, and
  * s->applied is still the previous entry. That part must not be seen:
  *
  *  A1  A follower serves no read between two steps. A leader does, because the rest of
  *      the entry is in its overlay.
  *  A2  No memtable is frozen between two steps.
  *  A3  The last step ends the replica's work for that iteration, so that reads and
- *      checkpoints are possible even if more large entries follow. */
+ *      checkpoints are possible even if more large entries follow.
+ *
+ * A step normally ends between two effects. An effect that may be long, such as the one that stores
+ * a large JSON document, runs on a coroutine and can be suspended at any page:
+ *
+ *  A4  While an effect is suspended, the store is pinned, as it is for a large request (L2 in
+ *      steps.h). The effect cannot be undone, so it continues in every iteration. */
+#include "base/coroutine.h"
+#include "base/minmax.h"
 #include "base/mutation.h"
-#include "data/collection/collection.h"
 #include "shard/corruption.h"
 #include "shard/evict/access.h"
 #include "shard/multi/site.h"
@@ -31,11 +38,25 @@ enum {
     /* An entry is large if it has more than this many bytes per unit of the budget. */
     LARGE_BYTES_PER_UNIT = 8,
     VALUE_BYTES_PER_UNIT = 256,
-    SWEEP_UNITS = 256,          /* Work units for an EFFECT_FREE_PAGES, which removes many pages. */
-    CUT_ELEMENTS_PER_UNIT = 16, /* Range removals are cheap: most remove whole pages. */
+    SWEEP_UNITS = 256, /* Work units for an EFFECT_FREE_PAGES, which removes many pages. */
+    PAGE_VISITS_PER_UNIT = 2,
+    COROUTINE_WORK_PER_UNIT = 16,
     /* Even when the shared budget is used up, a replica may still do the full budget divided by
      * this number. */
     MIN_BUDGET_DIVISOR = 64,
+};
+
+struct long_effect {
+    struct shard *shard;
+    struct coroutine *coroutine;
+    /* State that other code uses between the steps, and that each step swaps in. */
+    struct unwind unwind;
+    struct kv_deferral deferral;
+    struct log_index index;
+    struct effect effect; /* Refers to `effect.block` or, if that is NULL, to `copy`. */
+    struct buf copy;
+    bool has_deferred_job; /* The shard's storage job has ended, with `job_error`. */
+    int job_error;
 };
 
 bool shard_has_partial_entry(const struct shard *s)
@@ -47,6 +68,12 @@ bool apply_is_large_entry(const struct shard *s, const struct raft_entry *entry)
 {
     return s->config.work != NULL &&
            entry->payload.len > s->config.work->apply_max * LARGE_BYTES_PER_UNIT;
+}
+
+bool apply_is_long_effect(struct shard *s, const struct effect *e)
+{
+    return (e->field.len > 0 || e->kind == EFFECT_EXPIRY) && s->config.work != NULL &&
+           store_effect_may_be_long(s->store, e, s->config.work->apply_max / 2);
 }
 
 /* ---- effects ---- */
@@ -71,49 +98,104 @@ static uint64_t effect_work_units(const struct effect *e)
                    VALUE_BYTES_PER_UNIT;
 }
 
-static uint64_t count_elements(struct shard *s, struct bytes key)
+/* Returns a counter that grows with the work of staging effects. */
+static uint64_t staging_work(const struct shard *s)
 {
-    struct collection c;
-    struct item item;
-
-    if (!store_find(s->store, key, &item) || !item_is_tree_type(item.type)) return 0;
-    collection_open(&c, item.value, NULL, s->config.mem);
-    const uint64_t count = c.tree.count;
-    collection_close(&c);
-    return count;
+    return store_page_visit_count(s->store) / PAGE_VISITS_PER_UNIT + store_staged_count(s->store);
 }
 
-/* Stages an EFFECT_REMOVE_RANGE and returns the work done, which is unrelated to the effect's size.
- * A removal by score must look up each member, and removes two tree elements per member. */
-static uint64_t stage_cut(struct shard *s, struct log_index index, const struct effect *e)
+static inline void apply_effect(struct shard *s, struct log_index index, const struct effect *e,
+                                bool is_staging)
 {
-    const uint64_t before = count_elements(s, e->key);
-
-    store_stage_committed(s->store, index, e);
-    return (before - count_elements(s, e->key)) /
-           (e->field.at[0] == PART_SCORES ? 2 : CUT_ELEMENTS_PER_UNIT);
+    (is_staging ? store_stage_committed : store_apply)(s->store, index, e);
+    if (s->evict.access_history != NULL) access_record_effect(s, e);
+    closed_prefix_on_effect(s, e);
+    if (UNLIKELY((e->flags & EFFECT_SYSTEM) != 0)) seal_on_effect(s, e);
+    txn_on_effect(s, index, e, true);
 }
 
-struct apply_budget {
-    uint64_t total_units;
-    uint64_t cut_units; /* Work units for the elements that range removals delete. */
-};
+static void run_long_effect(void *arg)
+{
+    struct long_effect *l = arg;
 
-/* Applies the entry's effects from `*in` on, until they end or one of the limits in `budget` is
- * reached. Returns the work done. If `staged` is set, the store already has the effects, and they
- * are only reported to on_effect(). */
+    apply_effect(l->shard, l->index, &l->effect, true);
+}
+
+void apply_free(struct shard *s)
+{
+    struct long_effect *l = s->apply.long_effect;
+
+    if (l == NULL) return;
+    store_set_pinned(s->store, false);
+    coroutine_reset(l->coroutine);
+    coroutine_free(s->config.budget->spare_coroutine);
+    s->config.budget->spare_coroutine = l->coroutine;
+    block_unref(l->effect.block);
+    buf_free(&l->copy);
+    mem_free(s->config.mem, l, sizeof *l);
+    s->apply.long_effect = NULL;
+}
+
+/* Continues s->apply.long_effect with about `work_max` units of work. */
+static void resume_long_effect(struct shard *s, uint64_t work_max)
+{
+    struct long_effect *l = s->apply.long_effect;
+
+    store_set_pinned(s->store, false);
+    store_swap_call_state(s->store, &l->unwind, &l->deferral);
+    const bool has_ended = coroutine_resume(l->coroutine,
+                                            min_u64(work_max, INT64_MAX / COROUTINE_WORK_PER_UNIT) *
+                                                COROUTINE_WORK_PER_UNIT);
+    store_swap_call_state(s->store, &l->unwind, &l->deferral);
+    store_set_pinned(s->store, !has_ended);
+    if (!has_ended) return;
+    const struct long_effect ended = *l;
+    apply_free(s);
+    if (ended.has_deferred_job) shard_on_job_done(s, s->storage.job, ended.job_error, s->now);
+}
+
+/* Starts to apply the effect whose encoding is `encoded`. The log may move an entry that is not in
+ * a block. */
+static void start_long_effect(struct shard *s, const struct raft_entry *entry, struct bytes encoded)
+{
+    struct long_effect *l = s->apply.long_effect = mem_alloc(s->config.mem, sizeof *l);
+    struct coroutine *spare = s->config.budget->spare_coroutine;
+
+    *l = (struct long_effect){.shard = s,
+                              .coroutine = spare != NULL ? spare : coroutine_new(s->config.mem),
+                              .index = entry->index,
+                              .copy = buf_new(s->config.mem)};
+    s->config.budget->spare_coroutine = NULL;
+    if (entry->block == NULL) buf_put(&l->copy, encoded.at, encoded.len);
+    struct cursor in = cursor_of(entry->block != NULL ? encoded : buf_bytes(&l->copy));
+    check(effect_decode(&in, &l->effect) == EFFECT_OK);
+    l->effect.block = block_ref(entry->block);
+    coroutine_start(l->coroutine, run_long_effect, l);
+}
+
+bool apply_defer_job(struct shard *s, int error)
+{
+    if (s->apply.long_effect == NULL) return false;
+    s->apply.long_effect->has_deferred_job = true;
+    s->apply.long_effect->job_error = error;
+    return true;
+}
+
+/* Applies the entry's effects from `*in` on, until they end or `work_max` units of work are done.
+ * Returns the work done. Changes of collection elements are left in the store's overlay, and the
+ * caller commits them together, so that each B+tree page is copied only once. If `staged` is set,
+ * the store already has the effects, and they are only reported to on_effect(). */
 static uint64_t apply_effects(struct shard *s, const struct raft_entry *entry, struct cursor *in,
-                              bool staged, struct apply_budget budget)
+                              bool staged, uint64_t work_max)
 {
-    struct effect e;
-    /* Changes of collection elements are first collected in the store's overlay (staged)
-     * and then committed together, so that each B+tree page is copied only once. */
-    bool is_staging = false;
     const uint8_t *prefetched_end = in->at;
-    uint64_t work = 0, nodes = 0, cuts = 0;
+    const uint64_t staging_before = staging_work(s);
+    uint64_t work = 0, staging = 0;
+    bool is_staging = false;
+    struct effect e;
 
-    while (cursor_remaining(in) > 0 && work + nodes + cuts < budget.total_units &&
-           cuts < budget.cut_units) {
+    while (cursor_remaining(in) > 0 && work + staging < work_max) {
+        const uint8_t *start = in->at;
         /* The entry has passed the checksum and term checks. An entry that still does not
          * decode comes from an incompatible version. Abort, because guessing would make
          * the replicas diverge. */
@@ -123,25 +205,26 @@ static uint64_t apply_effects(struct shard *s, const struct raft_entry *entry, s
             prefetched_end = prefetch_effects(s, *in);
         store_release_records(s->store);
         e.block = entry->block;
-        work += effect_work_units(&e);
         if (MUTATED(s->config.bug_expires_alone) && !staged && e.expires_at_ms != 0 &&
             e.expires_at_ms < s->wall.ms)
             continue;
         is_staging |= !staged && e.field.len > 0;
-        if (UNLIKELY(e.kind == EFFECT_REMOVE_RANGE) && !staged)
-            cuts += stage_cut(s, entry->index, &e);
-        else if (!staged)
-            (is_staging ? store_stage_committed : store_apply)(s->store, entry->index, &e);
-        if (is_staging) nodes = store_staged_count(s->store);
-        if (!staged && s->evict.access_history != NULL) access_record_effect(s, &e);
-        if (!staged) closed_prefix_on_effect(s, &e);
-        if (UNLIKELY((e.flags & EFFECT_SYSTEM) != 0)) seal_on_effect(s, &e);
-        if (!staged) txn_on_effect(s, entry->index, &e, true);
+        if (work_max != UINT64_MAX && UNLIKELY(apply_is_long_effect(s, &e))) {
+            is_staging = true;
+            start_long_effect(s, entry, (struct bytes){start, (size_t)(in->at - start)});
+            resume_long_effect(s, work_max - work - staging);
+            if (s->apply.long_effect != NULL) return work_max;
+            work++;
+        } else {
+            work += effect_work_units(&e);
+            if (!staged) apply_effect(s, entry->index, &e, is_staging);
+        }
+        if (is_staging) staging = staging_work(s) - staging_before;
+        if (staged && (e.flags & EFFECT_SYSTEM) != 0) seal_on_effect(s, &e);
         if (s->config.on_effect != NULL && (e.flags & EFFECT_SYSTEM) == 0)
             s->config.on_effect(s->config.ctx, &e);
     }
-    if (is_staging) store_commit(s->store, entry->index);
-    return work + nodes + cuts;
+    return work + staging;
 }
 
 /* Applies a whole entry, and returns the work done. */
@@ -150,7 +233,10 @@ static uint64_t apply_payload(struct shard *s, const struct raft_entry *entry, b
     store_release_records(s->store);
     if (mode_has(s, CAPABILITY_LEADER)) {
         struct cursor in = entry_effects_cursor(entry->payload, NULL);
-        return apply_effects(s, entry, &in, staged, (struct apply_budget){UINT64_MAX, UINT64_MAX});
+        const uint64_t work = apply_effects(s, entry, &in, staged, UINT64_MAX);
+
+        if (!staged) store_commit(s->store, entry->index);
+        return work;
     }
     if (!staged) s->mode->hooks.replay_entry(s, entry);
     return entry_weight(entry->payload);
@@ -216,59 +302,53 @@ static uint64_t commit_staged(struct shard *s, struct log_index upto)
 }
 
 /* Returns whether the entry may be applied over several iterations. The meta shard reports its
- * effects to on_effect(), and MODE multi and MODE paxos replay an entry as a whole. */
+ * effects to on_effect(), and MODE multi and MODE paxos replay an entry as a whole. A follower may
+ * drop the changes that it has staged for readers, so it must commit them together. */
 static bool can_apply_in_steps(const struct shard *s, const struct raft_entry *e, bool staged)
 {
-    return apply_is_large_entry(s, e) && e->kind == RAFT_COMMAND && s->config.on_effect == NULL &&
-           (staged || mode_has(s, CAPABILITY_LEADER));
+    return s->config.work != NULL && e->kind == RAFT_COMMAND && s->config.on_effect == NULL &&
+           (staged ? s->leader_term.v != 0 : mode_has(s, CAPABILITY_LEADER));
 }
 
-static void begin_partial_entry(struct shard *s, const struct raft_entry *e, bool staged)
+/* Continues the entry `e` from `*in` on with about `work_max` units of work, and returns the work
+ * done. Leaves the rest in s->apply.partial_entry. */
+static uint64_t apply_step(struct shard *s, const struct raft_entry *e, struct cursor in,
+                           uint64_t work_max)
 {
-    s->apply.partial_entry = (struct shard_partial_entry){.index = e->index, .staged = staged};
-    if (!staged)
-        s->apply.partial_entry.offset = (size_t)(entry_effects_cursor(e->payload, NULL).at -
-                                                 e->payload.at);
+    const uint64_t staged_before = store_staged_count(s->store);
+    bool is_committed = staged_before == 0 || store_commit_limited(s->store, e->index, work_max);
+    uint64_t work = is_committed ? staged_before - store_staged_count(s->store) : work_max;
+
+    if (is_committed && cursor_remaining(&in) > 0) {
+        store_release_records(s->store);
+        work += apply_effects(s, e, &in, false,
+                              work_max == UINT64_MAX ? work_max : work_max - work);
+        is_committed = !store_has_staged(s->store) ||
+                       (s->apply.long_effect == NULL &&
+                        store_commit_limited(s->store, e->index, work_max));
+    }
+    if (is_committed && cursor_remaining(&in) == 0 && s->apply.long_effect == NULL)
+        advance_applied_index(s, e);
+    else
+        s->apply.partial_entry = (struct shard_partial_entry){e->index,
+                                                              (size_t)(in.at - e->payload.at)};
+    return work;
 }
 
-/* Continues the large entry in s->apply.partial_entry with about `work_max` units of work, and
- * returns the work done. */
+static struct cursor payload_from(const struct raft_entry *e, size_t offset)
+{
+    return (struct cursor){e->payload.at + offset, e->payload.at + e->payload.len};
+}
+
+/* Continues s->apply.partial_entry like apply_step(). */
 static uint64_t apply_partial_entry(struct shard *s, uint64_t work_max)
 {
-    const struct raft_entry e = next_entry_to_apply(s);
-    uint64_t work;
-    bool is_done;
-
-    if (s->apply.partial_entry.staged) {
-        const uint64_t before = store_staged_count(s->store);
-        is_done = store_commit_limited(s->store, e.index, work_max);
-        work = before - store_staged_count(s->store);
-    } else {
-        struct cursor in = cursor_of((struct bytes){e.payload.at + s->apply.partial_entry.offset,
-                                                    e.payload.len - s->apply.partial_entry.offset});
-        work = apply_effects(s, &e, &in, false, (struct apply_budget){work_max, UINT64_MAX});
-        s->apply.partial_entry.offset = e.payload.len - cursor_remaining(&in);
-        is_done = cursor_remaining(&in) == 0;
+    if (s->apply.long_effect != NULL) {
+        resume_long_effect(s, work_max);
+        return work_max;
     }
-    if (is_done) advance_applied_index(s, &e);
-    return work;
-}
-
-/* Applies an entry that is not large, and returns the work done. If the entry's range removals
- * alone take `work_max` units of work, leaves the rest in s->apply.partial_entry. */
-static uint64_t apply_small_entry(struct shard *s, const struct raft_entry *e, bool staged,
-                                  uint64_t work_max)
-{
-    if (staged || s->config.on_effect != NULL || !mode_has(s, CAPABILITY_LEADER))
-        return apply_payload(s, e, staged);
-    struct cursor in = entry_effects_cursor(e->payload, NULL);
-    const uint64_t work = apply_effects(s, e, &in, false,
-                                        (struct apply_budget){UINT64_MAX, work_max});
-
-    if (UNLIKELY(cursor_remaining(&in) > 0))
-        s->apply.partial_entry = (struct shard_partial_entry){
-            .index = e->index, .offset = e->payload.len - cursor_remaining(&in)};
-    return work;
+    const struct raft_entry e = next_entry_to_apply(s);
+    return apply_step(s, &e, payload_from(&e, s->apply.partial_entry.offset), work_max);
 }
 
 /* Applies entries up to `commit` until `work_max` units of work are done, and returns the work
@@ -279,7 +359,7 @@ static uint64_t apply_entries(struct shard *s, struct log_index commit, uint64_t
      * memtable in one batch, which is cheaper, if all staged changes fit into the budget.
      * This is the last such entry so far. */
     struct log_index staged_upto = {0};
-    const bool fits = store_staged_count(s->store) <= work_max;
+    const bool fits = store_staged_count(s->store) <= work_max / STORE_PAGE_UNITS;
     uint64_t work = 0, weight = 0;
 
     for (uint32_t n = 0; s->applied.v < commit.v && work < work_max && weight < WEIGHT_MAX; n++) {
@@ -290,20 +370,25 @@ static uint64_t apply_entries(struct shard *s, struct log_index commit, uint64_t
          * shown to readers. */
         const bool staged = (s->leader_term.v != 0 && e.term.v == s->leader_term.v) ||
                             uncommitted_take_if_staged(s, &e);
+        const bool has_effects = e.kind == RAFT_COMMAND && (!staged || s->config.on_effect != NULL);
+
         weight += entry_weight(e.payload);
-        if (UNLIKELY(can_apply_in_steps(s, &e, staged))) {
-            work += commit_staged(s, staged_upto);
-            begin_partial_entry(s, &e, staged);
-            work += apply_partial_entry(s, work < work_max ? work_max - work : 0);
-            if (shard_has_partial_entry(s)) return work;
+        if (has_effects && staged_upto.v != 0) work += commit_staged(s, staged_upto);
+        if (has_effects && !staged && n % STORE_PREFETCH_BATCH == 0) prefetch_entries(s, e.index.v);
+        if ((!staged || !fits) && can_apply_in_steps(s, &e, staged)) {
+            /* A small entry gets a whole step, so that it is rarely split. */
+            const uint64_t step = apply_is_large_entry(s, &e)
+                                      ? work_max - min_u64(work, work_max)
+                                      : max_u64(work_max, s->config.work->apply_max / 2);
+
+            work += apply_step(s, &e,
+                               staged ? payload_from(&e, e.payload.len)
+                                      : entry_effects_cursor(e.payload, NULL),
+                               step);
+            if (UNLIKELY(shard_has_partial_entry(s))) return work;
             continue;
         }
-        if (e.kind == RAFT_COMMAND && (!staged || s->config.on_effect != NULL)) {
-            work += commit_staged(s, staged_upto);
-            if (!staged && n % STORE_PREFETCH_BATCH == 0) prefetch_entries(s, e.index.v);
-            work += apply_small_entry(s, &e, staged, work_max);
-            if (UNLIKELY(shard_has_partial_entry(s))) return work;
-        }
+        if (has_effects) work += apply_payload(s, &e, staged);
         if (staged) staged_upto = e.index;
         if (staged && !fits) work += commit_staged(s, staged_upto);
         advance_applied_index(s, &e);
@@ -332,7 +417,7 @@ void apply_committed(struct shard *s, struct log_index commit)
     struct shard_work_budget *work = s->config.work;
     const struct log_index before = s->applied;
 
-    if (s->applied.v < commit.v && !shard_is_halted(s)) {
+    if (s->apply.long_effect != NULL || (s->applied.v < commit.v && !shard_is_halted(s))) {
         const uint64_t done = shard_has_partial_entry(s)
                                   ? apply_partial_entry(s, apply_allowance(s))
                                   : apply_entries(s, commit, apply_allowance(s));
@@ -348,7 +433,8 @@ void apply_committed(struct shard *s, struct log_index commit)
 void apply_finish_partial_entry(struct shard *s)
 {
     if (!shard_has_partial_entry(s)) return;
-    (void)apply_partial_entry(s, UINT64_MAX);
+    while (shard_has_partial_entry(s))
+        (void)apply_partial_entry(s, UINT64_MAX);
     report_applied_to_raft(s);
 }
 

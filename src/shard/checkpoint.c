@@ -310,7 +310,7 @@ void shard_on_job_done(struct shard *s, struct kv_job *job, int error, struct in
     check(s->storage.job == job);
     s->now = now;
     const enum shard_job_kind kind = s->storage.job_kind;
-    if (steps_defer_job(s, error)) return;
+    if (steps_defer_job(s, error) || apply_defer_job(s, error)) return;
     s->storage.job = NULL;
     s->storage.job_kind = SHARD_JOB_NONE;
     s->storage.sweep_at.ns = 0;

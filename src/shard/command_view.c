@@ -2,7 +2,7 @@
 /* Implements struct view, the interface through which commands read and write a shard.
  * Reads record which log entries the reply depends on. Writes append effects to the
  * current log entry and stage them in the store's overlay. */
-#include "base/coroutine.h"
+#include "base/in_steps.h"
 #include "base/minmax.h"
 #include "base/mutation.h"
 #include "data/collection/field_ttl.h"
@@ -290,7 +290,13 @@ static void emit_large_effect(struct shard *s, const struct effect *e, const str
         buf_reserve(entry, effect_size_max(e));
         logged.value.at = entry->at + at;
     }
-    effect_encode(entry, &logged);
+    if (logged.kind == EFFECT_PUT) {
+        buf_reserve(entry, effect_size_max(e));
+        effect_encode_header(entry, &logged);
+        buf_put_in_steps(entry, logged.value);
+    } else {
+        effect_encode(entry, &logged);
+    }
     if (same_value) {
         stored.value.at = entry->at + entry->len - logged.value.len;
         stored.block = s->next_entry.block;

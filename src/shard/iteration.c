@@ -353,8 +353,10 @@ static void apply_and_acknowledge(struct shard *s, const struct raft_out *r, str
     dedup_sample_applied(s, now);
     const struct log_index applicable = repair_apply_limit(s, r->commit);
     transfer_abort_if_log_suffices(s, applicable);
-    if (!s->snapshot.install.active && !awaits_unpinning(s))
+    if (s->apply.long_effect != NULL || (!s->snapshot.install.active && !awaits_unpinning(s)))
         apply_committed(s, fetch_apply_limit(s, applicable));
+    else
+        s->apply.n_staged = store_staged_count(s->store);
     if (UNLIKELY(s->evict.state != NULL) && s->site != NULL) evict_load_replica_size(s);
     const uint64_t acked_before = s->acked.v;
     /* A reply that requires a commit also waits until the entry is applied, so that later
@@ -428,7 +430,7 @@ static void schedule_remaining_work(struct shard *s, const struct raft_out *r, b
                         ? earlier_wake(out->wake,
                                        (struct instant){now.ns + FINAL_ENTRY_RETRY_MS * NS_PER_MS})
                         : now;
-    if (store_continue_value_loads(s->store)) out->wake = now;
+    if (store_continue_value_loads(s->store) || s->apply.long_effect != NULL) out->wake = now;
     if (store_resume_verifications(s->store)) {
         out->progressed = true;
         out->wake = now;

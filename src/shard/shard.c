@@ -81,6 +81,7 @@ void shard_free(struct shard *s)
 {
     struct mem *mem = s->config.mem;
     steps_free(s);
+    apply_free(s);
     transfer_end_all(s);
     reshard_free(s);
     backup_hold_end(s);
@@ -557,9 +558,9 @@ void shard_check_invariants(const struct shard *s)
     /* The counter has not wrapped around, as it would if an entry were subtracted twice. */
     check(s->uncommitted.bytes <= INT64_MAX);
     /* The store has uncommitted changes only on a leader, or on a follower that shows
-     * uncommitted entries to reads (S2 in shard_state.h). */
+     * uncommitted entries to reads or has applied a part of an entry (S2 in shard_state.h). */
     check(s->leader_term.v != 0 || s->uncommitted.last_index.v > s->applied.v ||
-          !store_has_staged(s->store));
+          shard_has_partial_entry(s) || !store_has_staged(s->store));
     /* Each pending batch of log writes is newer than the last durable batch (S3 in
      * shard_state.h). */
     for (uint32_t i = 0; i < s->wal.n_pending; i++)

@@ -550,6 +550,13 @@ bool uncommitted_take_if_staged(struct shard *s, const struct raft_entry *entry)
 void apply_committed(struct shard *s, struct log_index commit);
 /* Applies the rest of a partly applied entry, regardless of the budget. */
 void apply_finish_partial_entry(struct shard *s);
+/* Returns true if the end of the shard's storage job must wait for a suspended effect, which then
+ * calls shard_on_job_done() again. */
+bool apply_defer_job(struct shard *s, int error);
+/* Frees the suspended effect of a replica that is being freed. */
+void apply_free(struct shard *s);
+/* Returns whether the effect may need more work than one iteration allows. */
+bool apply_is_long_effect(struct shard *s, const struct effect *e);
 /* Returns whether the entry may need more work than one iteration allows. */
 bool apply_is_large_entry(const struct shard *s, const struct raft_entry *entry);
 

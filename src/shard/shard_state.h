@@ -12,7 +12,8 @@
  *
  *     S1  `applied` never exceeds the Raft commit index and never decreases.
  *     S2  Effects are staged only while this replica leads in `leader_term`, or while it is
- *         a follower that shows entries up to `uncommitted.last_index` > `applied`.
+ *         a follower that shows entries up to `uncommitted.last_index` > `applied`, or while
+ *         an entry is partly applied.
  *     S3  The marks in `wal.pending` are above `wal.durable_mark`. Marks and LSNs are ascending.
  *         A lazy mark counts once its LSN is written, but never before an earlier mark.
  *     S4  Every queued message waits for a mark above `wal.durable_mark`. For each mark there
@@ -95,8 +96,9 @@ struct shard_uncommitted {
 /* The large entry that is being applied in steps (apply.c). */
 struct shard_partial_entry {
     struct log_index index; /* The entry's index. Not above shard.applied if there is none. */
-    size_t offset;          /* The offset of the next effect in the payload, unless `staged`. */
-    bool staged;            /* The entry's remaining changes are in the overlay. */
+    /* The offset of the next effect in the payload. The changes of earlier effects may still be in
+     * the overlay. */
+    size_t offset;
 };
 
 /* Samples of the applied index over time. txn/dedup.c uses them to find the age of a
@@ -232,6 +234,7 @@ enum shard_job_kind {
 /* The state of applying committed entries (apply.c). */
 struct shard_apply {
     struct shard_partial_entry partial_entry;
+    struct long_effect *long_effect; /* The suspended effect of that entry, or NULL. */
     uint64_t n_staged; /* Number of staged changes after the last apply_committed(). */
     /* The tag of the disk read that applying entries waits for, or 0, and the number of reads that
      * the next entry has already waited for (fetch.h). */

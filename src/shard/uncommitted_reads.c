@@ -78,9 +78,10 @@ static bool stage_uncommitted_entry(struct shard *s, const struct raft_entry *en
     if (apply_is_large_entry(s, entry)) return false;
     const uint64_t before = store_staged_count(s->store);
     while ((result = effect_decode(&in, &e)) == EFFECT_OK && !waits_for_commit(&e)) {
-        /* A removal of a large range is applied in steps, after its commit. */
-        if (e.kind == EFFECT_REMOVE_RANGE && s->config.work != NULL &&
-            store_staged_count(s->store) - before > s->config.work->apply_max / 2)
+        /* Much work is done in steps, after the commit. */
+        if (apply_is_long_effect(s, &e) ||
+            (s->config.work != NULL &&
+             store_staged_count(s->store) - before > s->config.work->apply_max / 2))
             break;
         e.block = entry->block;
         store_stage(s->store, entry->index, &e);
@@ -106,7 +107,7 @@ void shard_set_read_visibility(struct shard *s, enum policy_read read)
     const struct log_index last = raft_verified_index(s->raft);
     struct raft_entry entry;
 
-    if (s->leader_term.v != 0 || s->steps.is_suspended) return;
+    if (s->leader_term.v != 0 || s->steps.is_suspended || shard_has_partial_entry(s)) return;
     uncommitted_drop_if_new_leader(s);
     if (read != READ_ANY || !raft_is_ack_async(s->raft)) {
         uncommitted_drop_entries(s);

@@ -4,11 +4,14 @@
  * staged, that is, added to the store's uncommitted changes like any other write. This
  * file also removes the pages of deleted collections. */
 #include "base/check.h"
+#include "base/in_steps.h"
 #include "data/collection/collection.h"
 #include "store/fetch.h"
 #include "store/memory/page_undo.h"
 #include "store/orphan_pages.h"
 #include "store/quarantine.h"
+
+enum { PAGE_VISIT_WORK = 8 }; /* In the units of base/coroutine.h. */
 
 /* The context of the B+tree callbacks (struct tree_pages) while one effect is applied to a
  * collection. */
@@ -25,6 +28,7 @@ struct page_writer {
     /* The version of the collection's record that this log entry has staged, or NULL. The
      * root page inside that version is edited in place. */
     struct node *record;
+    uint64_t record_position;
 };
 
 static NOT_INLINED void cache_first_page_position(struct collection_cache *h, struct tree_id id)
@@ -129,11 +133,25 @@ void store_read_page(struct store *s, struct tree_id id, uint64_t number, struct
 
 /* ---- staging ---- */
 
+/* A coroutine can be suspended or abandoned here, as it can be at a corrupt page. So one effect may
+ * change any number of pages. */
 static struct bytes on_find_page(void *ctx, uint64_t number)
 {
     const struct page_writer *writer = ctx;
 
+    writer->s->n_page_visits++;
+    coroutine_charge(writer->s->config.mem, PAGE_VISIT_WORK);
     return store_get_page(writer->s, writer->id, number);
+}
+
+/* Counts the elements of a leaf through which an effect has iterated. */
+static void on_next_leaf(void *ctx)
+{
+    enum { VISITS_PER_LEAF = 64 };
+    const struct page_writer *writer = ctx;
+
+    writer->s->n_page_visits += VISITS_PER_LEAF;
+    coroutine_add_work(writer->s->config.mem, VISITS_PER_LEAF * PAGE_VISIT_WORK);
 }
 
 static struct bytes on_peek_page(void *ctx, uint64_t number)
@@ -151,6 +169,8 @@ static struct node *stage_page(const struct page_writer *writer, uint64_t number
 
     page_key_encode(key, writer->id, number);
     const struct bytes at = {key, sizeof key};
+    coroutine_add_work(writer->s->config.mem,
+                       PAGE_VISIT_WORK + min_u64(content.len, BLOCK_BYTES_MIN) / BYTES_PER_WORK);
     return store_stage_node(writer->s,
                             &(struct node_content){
                                 .kind = type != ITEM_NONE ? NODE_RECORD : NODE_DELETED,
@@ -280,8 +300,7 @@ struct tree_id store_new_tree_id(struct store *s, struct log_index index)
     return (struct tree_id){index.v, s->next_tree_id.nth++};
 }
 
-/* Stages the collection's record with the given value. The key must be the one that was
- * looked up last. */
+/* Stages the collection's record with the given value. */
 static struct node *stage_collection_record(const struct page_writer *writer,
                                             const struct item *item, struct bytes value,
                                             size_t extra_bytes)
@@ -291,7 +310,7 @@ static struct node *stage_collection_record(const struct page_writer *writer,
     return store_stage_node(writer->s, &(struct node_content){
                                            .kind = NODE_RECORD,
                                            .key_delta = (e->flags & EFFECT_CREATED) != 0,
-                                           .position = writer->s->last_lookup_position,
+                                           .position = writer->record_position,
                                            .key = e->key,
                                            .meta = e->meta,
                                            .value = value,
@@ -359,12 +378,14 @@ void store_stage_element_effect(struct store *s, struct log_index index, const s
                                      .ctx = &writer,
                                      .edit = on_edit_page,
                                      .search_cache = store_search_cache(s),
-                                     .peek = on_peek_page};
+                                     .peek = on_peek_page,
+                                     .on_next_leaf = on_next_leaf};
     struct collection c;
     struct item item;
 
     const uint64_t failures = s->n_read_failures;
     bool found = store_find(s, e->key, &item) && item_is_tree_type(item.type);
+    writer.record_position = s->last_lookup_position;
     if (UNLIKELY(found && must_replace_collection(&item, e))) {
         store_stage_collection_delete(s, index, e->key);
         found = false;
@@ -381,6 +402,36 @@ void store_stage_element_effect(struct store *s, struct log_index index, const s
     collection_apply(&c, item.type, e);
     write_collection_record(&writer, &item, &c);
     collection_close(&c);
+}
+
+uint64_t store_page_visit_count(const struct store *s)
+{
+    return s->n_page_visits;
+}
+
+static bool may_remove_many_elements(const struct effect *e)
+{
+    const uint8_t part = e->field.at[0];
+
+    return e->kind == EFFECT_REMOVE_RANGE || part == PART_JSON_EDIT ||
+           (e->kind == EFFECT_REMOVE && (part == PART_GROUPS || part == PART_CONSUMERS));
+}
+
+bool store_effect_may_be_long(struct store *s, const struct effect *e, uint64_t units)
+{
+    enum { BYTES_PER_UNIT = 16 };
+    struct collection c;
+    struct item item;
+
+    if (e->field.len == 0)
+        return e->kind == EFFECT_EXPIRY && store_find(s, e->key, &item) && item.value.at == NULL &&
+               item.value.len > 0;
+    if (e->value.len > units * BYTES_PER_UNIT) return true;
+    if (LIKELY(!may_remove_many_elements(e)) || !store_find(s, e->key, &item) ||
+        !item_is_tree_type(item.type))
+        return false;
+    collection_open(&c, item.value, NULL, NULL);
+    return c.tree.count > units;
 }
 
 void store_stage_collection_rename(struct store *s, struct log_index index, const struct effect *e)

@@ -7,6 +7,7 @@
 
 #include "base/check.h"
 #include "base/coroutine.h"
+#include "base/in_steps.h"
 #include "base/mutation.h"
 #include "base/temporary.h"
 #include "data/multi/crdt_collection.h"
@@ -372,6 +373,7 @@ void store_read_at_position(struct store *s, uint64_t position, struct bytes key
         buf_put(out, piece.at + at, part);
         from += part;
         len -= part;
+        if (len > 0) coroutine_charge(s->config.mem, part / BYTES_PER_WORK);
     }
 }
 
@@ -832,7 +834,7 @@ void store_commit(struct store *s, struct log_index upto)
     (void)store_commit_limited(s, upto, UINT64_MAX);
 }
 
-bool store_commit_limited(struct store *s, struct log_index upto, uint64_t n_max)
+bool store_commit_limited(struct store *s, struct log_index upto, uint64_t work_max)
 {
     const struct node *ahead = s->first_staged;
     uint32_t n_moved = 0;
@@ -840,9 +842,12 @@ bool store_commit_limited(struct store *s, struct log_index upto, uint64_t n_max
     if (!page_undo_is_empty(s)) page_undo_commit(s, upto);
     for (uint32_t i = 0; i < COMMIT_PREFETCH_DISTANCE; i++)
         ahead = prefetch_for_commit(s, ahead);
-    for (uint64_t i = 0; i < n_max && has_staged_upto(s, upto); i++) {
+    for (uint64_t i = 0, work = 0; work < work_max && has_staged_upto(s, upto); i++) {
         struct node *n = s->first_staged;
 
+        work += key_position_kind((struct key_position){n->position}) == POSITION_PAGE
+                    ? STORE_PAGE_UNITS
+                    : 1;
         if (i % COMMIT_PREFETCH_BATCH == COMMIT_PREFETCH_DISTANCE) prefetch_commit_batch(s, ahead);
         ahead = prefetch_for_commit(s, ahead);
         s->first_staged = node_links(n)->next_staged;
@@ -868,7 +873,7 @@ bool store_commit_limited(struct store *s, struct log_index upto, uint64_t n_max
         /* All changes are committed, so no uncommitted key or FLUSHALL remains, and the
          * counts with and without uncommitted changes agree (S1, S2 and S5 in
          * store_state.h). */
-        check(s->overlay.chains.count == 0);
+        check(overlay_count(&s->overlay) == 0);
         check(s->n_staged_wipes == 0);
         check(s->n_committed == s->n_staged);
         check(s->count.keys == s->count_with_staged.keys);

@@ -261,10 +261,15 @@ void store_stage_committed(struct store *s, struct log_index index, const struct
 /* Commits the changes that store_stage() recorded for log entries with index <= `upto`,
  * by moving them into the memtable. */
 void store_commit(struct store *s, struct log_index upto);
-/* Like store_commit(), but moves at most `n_max` changes. Returns false if some remain.
+enum { STORE_PAGE_UNITS = 4 }; /* The work of committing a page. Other changes take one unit. */
+/* Like store_commit(), but stops after `work_max` units of work. Returns false if changes remain.
  * Lookups are not affected, but the memtable must not be frozen and the remaining changes
  * must not be discarded until a call has returned true. */
-bool store_commit_limited(struct store *s, struct log_index upto, uint64_t n_max);
+bool store_commit_limited(struct store *s, struct log_index upto, uint64_t work_max);
+/* Returns how often effects have visited a page of a collection. */
+uint64_t store_page_visit_count(const struct store *s);
+/* Returns whether staging the effect may take longer than `units` small effects. */
+bool store_effect_may_be_long(struct store *s, const struct effect *e, uint64_t units);
 /* Discards all uncommitted (staged) changes. */
 void store_discard_staged(struct store *s);
 /* Discards the uncommitted changes of the log entries with index >= `from`. The cost is

@@ -415,6 +415,7 @@ struct store {
     /* The corrupt keys and collections (quarantine.c), or NULL if none was ever found. */
     struct quarantine *quarantine;
     uint64_t n_read_failures;
+    uint64_t n_page_visits; /* See store_page_visit_count(). */
     bool is_halted;
     struct store *owner; /* For a temporary store: the shard's main store. */
     struct unwind unwind;

@@ -84,7 +84,7 @@ bool result_set_begin_element(struct result_set *g, struct bytes key, uint64_t v
 bool result_set_add(struct result_set *g, struct bytes key, struct bytes value)
 {
     if (!result_set_begin_element(g, key, value.len)) return false;
-    buf_put(&g->encoded, value.at, value.len);
+    buf_put_in_steps(&g->encoded, value);
     return true;
 }
 
@@ -97,6 +97,7 @@ uint8_t *result_set_add_unique(struct result_set *g, struct hmap *index, struct 
     uint64_t hash = hash64_seed(key, (uint64_t)g->call->now.ms);
     struct bytes known;
 
+    eval_count_element(g->call);
     for (uintptr_t at; (at = (uintptr_t)hmap_find(index, hash)) != 0; hash++)
         if (bytes_equal(result_set_decode_element(g->encoded.at + at - 1, &known), key))
             return g->encoded.at + (known.at - g->encoded.at);
@@ -129,15 +130,18 @@ static struct bytes sort_item_member(const struct sort_item *item)
  * keys are taken from the bytes after that prefix. */
 static void sort_by_member(struct sort_item *items, size_t n, struct mem *mem)
 {
-    enum { COMPARED_MAX = 64 };
+    enum { COMPARED_MAX = 64, MEMBER_WORK = 4 };
     const struct bytes first = sort_item_member(items);
     size_t skip = first.len;
 
     if (n > COMPARED_MAX) {
-        for (size_t i = 1; i < n && skip > 0; i++)
+        for (size_t i = 1; i < n && skip > 0; i++) {
+            coroutine_charge(mem, MEMBER_WORK);
             skip = bytes_common_prefix_len((struct bytes){first.at, skip},
                                            sort_item_member(&items[i]));
+        }
         for (size_t i = 0; i < n; i++) {
+            coroutine_charge(mem, MEMBER_WORK);
             const struct bytes member = sort_item_member(&items[i]);
             items[i].sort_key = sort_key_of_text(
                 (struct bytes){member.at + skip, member.len - skip});
@@ -163,8 +167,8 @@ struct sort_item *result_set_sort(const struct result_set *g, bool by_score)
     }
     sort_items(items, g->n, by_score ? NULL : result_set_compare_keys, g->encoded.mem);
     for (size_t first = 0, end = 0; by_score && first < g->n; first = end) {
-        while (end < g->n && items[end].sort_key == items[first].sort_key)
-            end++;
+        for (; end < g->n && items[end].sort_key == items[first].sort_key; end++)
+            coroutine_charge(g->encoded.mem, 1);
         if (end - first > 1) sort_by_member(items + first, end - first, g->encoded.mem);
     }
     return items;
@@ -313,6 +317,7 @@ static void reply_dump_payload(const struct result_set *g, enum item_type type)
     struct bytes key, value;
 
     while (get_blob(&in, &key) && get_blob(&in, &value)) {
+        eval_count_element(g->call);
         if (type == ITEM_ZSET)
             zset_append_txresult_member(&all, tree_key_member(key), score_decode(value.at));
         else

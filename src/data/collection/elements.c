@@ -28,7 +28,7 @@ static struct bytes find_page(void *ctx, uint64_t number)
 
 static void charge_leaf(void *ctx)
 {
-    enum { LEAF_WORK = 256 };
+    enum { LEAF_WORK = 512 };
     const struct elements *e = ctx;
 
     coroutine_charge(e->call->reply->out->mem, LEAF_WORK);
@@ -443,7 +443,7 @@ void elements_read_value(const struct elements *e, const struct tree_element *el
 
     if (element->external_page != 0) eval_charge_script_work(e->call, element->value.len);
     if (element->value.at != NULL || element->value.len == 0)
-        buf_put(out, element->value.at, element->value.len);
+        buf_put_in_steps(out, element->value);
     else
         view->read_page(view->ctx, e->c.id, element->external_page, out);
 }

@@ -203,6 +203,7 @@ static enum error_code add_hit_if_within(struct geo_search *s, struct bytes key)
     struct geo_hit hit = {0, tree_key_score(key), s->names.len, name.len};
 
     s->n_scanned++;
+    eval_count_element(s->call);
     if (!geohash_is_within(&s->area, geohash_decode(hit.score), &hit.distance)) return ERROR_NONE;
     hit.distance /= s->unit;
     buf_put(&s->hits, &hit, sizeof hit);
@@ -239,6 +240,7 @@ static void sort_hits(struct geo_search *s)
 
     s->order = mem_alloc(s->hits.mem, s->n * sizeof *s->order);
     for (uint64_t i = 0; i < s->n; i++) {
+        eval_count_element(s->call);
         score_encode(head, s->has_option[DESC] ? -hits[i].distance : hits[i].distance);
         s->order[i] = (struct sort_item){load_u64be(head), &hits[i]};
     }

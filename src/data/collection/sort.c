@@ -258,6 +258,7 @@ static bool load_sort_rows(struct sort_state *s, const struct elements *e)
         check(backwards ? tree_prev(&w.tree, &element) : ordered_walk_next(&w, &element));
         if (e->type != ITEM_LIST)
             element = (struct tree_element){.value = tree_key_member(element.key)};
+        eval_count_element(s->call);
         s->rows[i] = (struct sort_row){.sort = s};
         ok = copy_element_value(s, e, &element, &s->rows[i].element);
     }
@@ -321,9 +322,11 @@ static size_t common_prefix_len(const struct sort_state *s)
     const struct bytes first = sort_string_bytes(s, s->rows->weight);
     size_t len = first.len;
 
-    for (const struct sort_row *r = s->rows; r < s->rows + s->n && len > 0; r++)
+    for (const struct sort_row *r = s->rows; r < s->rows + s->n && len > 0; r++) {
+        eval_count_element(s->call);
         len = bytes_common_prefix_len((struct bytes){first.at, len},
                                       sort_string_bytes(s, r->weight));
+    }
     return len;
 }
 
@@ -334,6 +337,7 @@ static bool sort_rows(struct sort_state *s)
 
     if (s->unsorted || s->n == 0) return true;
     for (struct sort_row *r = s->rows; r < s->rows + s->n; r++) {
+        eval_count_element(s->call);
         r->weight = r->element;
         if (s->by_arg != 0 && !look_up_pattern_value(s, s->by_arg, r->element, &r->weight))
             return false;

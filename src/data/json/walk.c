@@ -2,7 +2,10 @@
 /* Walks a document with an explicit stack of open containers. See walk.h. */
 #include "data/json/walk.h"
 
+#include "base/coroutine.h"
 #include "base/minmax.h"
+
+enum { VISIT_WORK = 4 }; /* In the units of base/coroutine.h. */
 
 struct open_container {
     struct json_visit visit;
@@ -46,6 +49,7 @@ static void advance(struct json_walk *walk)
 {
     struct open_container *c = (struct open_container *)(walk->open.at + walk->open.len) - 1;
 
+    coroutine_charge(walk->open.mem, VISIT_WORK);
     if (c->next == c->length) {
         walk->last = c->visit;
         walk->last.is_end = true;

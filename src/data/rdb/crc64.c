@@ -9,6 +9,7 @@
  * An x86-64 processor with carry-less multiplication first "folds" the input: multiplying a
  * 16-byte block by x^n modulo the polynomial gives a block that has the same effect on the CRC if
  * it is XORed into the input n bits later. The tables then process only the last block. */
+#include "base/in_steps.h"
 #include "data/rdb/dump.h"
 
 #ifdef __x86_64__
@@ -115,4 +116,15 @@ uint64_t crc64(uint64_t crc, struct bytes b)
     if (b.len >= ROUND_BYTES && __builtin_cpu_supports("pclmul")) return crc64_by_folding(crc, b);
 #endif
     return crc64_by_table(crc, b);
+}
+
+uint64_t crc64_in_steps(struct bytes b, struct mem *mem)
+{
+    uint64_t crc = 0;
+
+    for (size_t at = 0, n; at < b.len; at += n) {
+        n = charge_next_bytes(mem, b.len - at);
+        crc = crc64(crc, (struct bytes){b.at + at, n});
+    }
+    return crc;
 }

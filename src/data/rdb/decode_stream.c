@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Decodes a stream in the RDB format (stream_dump.h). A valid stream has ascending
  * IDs, correct counts and exactly one consumer for each pending entry. */
+#include "base/coroutine.h"
 #include "base/hash.h"
 #include "base/omap.h"
 #include "data/collection/elements.h"
@@ -185,9 +186,11 @@ static bool fail_pending_mismatch(struct stream_decoder *s)
 
 static bool index_pending_entry(struct stream_decoder *s)
 {
+    enum { INDEX_WORK = 16 };
     struct stream_pending p;
     struct bytes raw;
 
+    coroutine_charge(s->r->mem, INDEX_WORK);
     if (!read_pending_entry(s->r, &raw, &p)) return false;
     void **slot = omap_find_or_insert(s->unowned, hash64(raw));
     if (*slot != NULL) return fail_pending_mismatch(s);

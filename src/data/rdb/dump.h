@@ -91,6 +91,8 @@ bool rdb_kind_has_field_ttls(enum rdb_kind kind);
 
 /* Returns `crc` updated with the bytes `b`, using Redis' CRC64. */
 uint64_t crc64(uint64_t crc, struct bytes b);
+/* Returns crc64(0, b), and charges the work to the caller's coroutine (base/coroutine.h). */
+uint64_t crc64_in_steps(struct bytes b, struct mem *mem);
 
 /* Appends the first byte of a payload: the RDB type for the plain (not compact) encoding
  * of `type`. */
@@ -164,3 +166,5 @@ MUST_USE enum error_code dump_decode_payload(struct bytes payload, struct decode
 bool dump_elements_fit(const struct decoded_payload *u, size_t name_max, size_t value_max);
 /* Returns whether the payload has a correct checksum and a supported version. */
 MUST_USE bool dump_footer_is_valid(struct bytes payload);
+/* Like dump_footer_is_valid(), but charges the work to the caller's coroutine. */
+MUST_USE bool dump_footer_is_valid_in_steps(struct bytes payload, struct mem *mem);

@@ -2,6 +2,7 @@
 /* Decodes the payload of RESTORE into the elements of a collection's tree (dump_decode_payload() in
  * dump.h), within the server's memory limit. */
 #include "base/hash.h"
+#include "base/in_steps.h"
 #include "base/minmax.h"
 #include "data/collection/bulk.h"
 #include "data/collection/field_ttl.h"
@@ -9,7 +10,7 @@
 #include "data/type.h"
 
 enum {
-    ELEMENT_WORK = 4, /* The work of decoding one element (base/coroutine.h). */
+    ELEMENT_WORK = 8, /* The work of decoding one element (base/coroutine.h). */
     SMALL_VALUE_BYTES = 4096,
     SMALL_ELEMENTS = 32,
 };
@@ -82,9 +83,11 @@ static bool has_distinct_keys(struct rdb_decoder *r)
         if (can_be_duplicate(key)) items[n++] = (struct sort_item){hash_tree_key(key), at};
     }
     sort_items(items, n, result_set_compare_keys, r->mem);
-    for (size_t i = 1; i < n && distinct; i++)
+    for (size_t i = 1; i < n && distinct; i++) {
+        coroutine_charge(r->mem, 1);
         distinct = items[i - 1].sort_key != items[i].sort_key ||
                    result_set_compare_keys(&items[i - 1], &items[i]) != 0;
+    }
     if (items != few) mem_free(r->mem, items, n * sizeof *items);
     return distinct;
 }
@@ -100,7 +103,8 @@ static bool append_decoded_element(struct rdb_decoder *r, struct bytes value)
     b->result->n_elements++;
     b->n_unordered += can_be_duplicate(buf_bytes(&b->key));
     buf_put_blob(out, buf_bytes(&b->key));
-    buf_put_blob(out, value);
+    buf_put_varint(out, value.len);
+    buf_put_in_steps(out, value);
     return true;
 }
 
@@ -169,7 +173,7 @@ static bool decode_string_value(struct rdb_decoder *r, struct buf *out)
     struct bytes s;
 
     if (!rdb_read_string(r, out, &s)) return false;
-    if (s.at != out->at) buf_put(out, s.at, s.len);
+    if (s.at != out->at) buf_put_in_steps(out, s);
     return true;
 }
 
@@ -188,13 +192,18 @@ static uint16_t payload_version(struct bytes payload)
     return load_u16le(payload.at + payload.len - DUMP_FOOTER_BYTES);
 }
 
-bool dump_footer_is_valid(struct bytes payload)
+bool dump_footer_is_valid_in_steps(struct bytes payload, struct mem *mem)
 {
     if (payload.len <= DUMP_FOOTER_BYTES) return false;
 
     const struct bytes before = {payload.at, payload.len - sizeof(uint64_t)};
     return rdb_is_version_supported(payload_version(payload)) &&
-           load_u64le(before.at + before.len) == crc64(0, before);
+           load_u64le(before.at + before.len) == crc64_in_steps(before, mem);
+}
+
+bool dump_footer_is_valid(struct bytes payload)
+{
+    return dump_footer_is_valid_in_steps(payload, &(struct mem){0});
 }
 
 enum error_code dump_decode_payload(struct bytes payload, struct decoded_payload *out)

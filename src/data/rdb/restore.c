@@ -9,6 +9,7 @@
 #include "data/multi/crdt_collection.h"
 #include "data/rdb/dump.h"
 #include "data/rdb/restore_batch.h"
+#include "data/rdb/txdump.h"
 #include "data/stream/stream_tree.h"
 #include "data/type.h"
 
@@ -71,19 +72,24 @@ static bool dump_value_payload(const struct command_call *call, const struct ite
     return true;
 }
 
+void dump_reply_payload(const struct command_call *call, struct buf *payload,
+                        enum rdb_kind footer_kind)
+{
+    if (!check_reply_space(call, payload->len + DUMP_FOOTER_BYTES)) return;
+    dump_put_footer(payload, footer_kind, crc64_in_steps(buf_bytes(payload), payload->mem));
+    eval_reply_bulk(call, buf_bytes(payload));
+}
+
 void eval_dump(const struct command_call *call)
 {
     struct buf out = eval_scratch_buf(call);
     enum rdb_kind footer_kind = KIND_STRING;
     struct item item;
 
-    if (!eval_lookup_key(call, call->args[1], &item)) {
+    if (!eval_lookup_key(call, call->args[1], &item))
         reply_null(call->reply);
-    } else if (dump_value_payload(call, &item, &out, &footer_kind) &&
-               check_reply_space(call, out.len + DUMP_FOOTER_BYTES)) {
-        dump_put_footer(&out, footer_kind, crc64(0, buf_bytes(&out)));
-        reply_bulk(call->reply, buf_bytes(&out));
-    }
+    else if (dump_value_payload(call, &item, &out, &footer_kind))
+        dump_reply_payload(call, &out, footer_kind);
     buf_free(&out);
 }
 
@@ -305,7 +311,7 @@ static bool has_too_new_element(const struct view *view, const struct decoded_pa
 static enum error_code decode_restore_payload(const struct command_call *call,
                                               struct decoded_payload *u)
 {
-    if (!dump_footer_is_valid(call->args[3])) return ERROR_DUMP_SUM;
+    if (!dump_footer_is_valid_in_steps(call->args[3], u->value.mem)) return ERROR_DUMP_SUM;
     const enum error_code error = dump_decode_payload(call->args[3], u);
     if (error != ERROR_NONE || u->type == ITEM_STRING) return error;
     /* u->n_elements counts some elements twice, so check only half of it here. The shard checks the

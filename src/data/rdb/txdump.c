@@ -81,19 +81,6 @@ void eval_txsize(const struct command_call *call)
     reply_int(call->reply, size_class);
 }
 
-/* Ends `payload`, sends it as the reply and frees it. */
-static void finish_and_reply_payload(const struct command_call *call, struct buf *payload)
-{
-    dump_put_footer(payload, (enum rdb_kind)payload->at[0], crc64(0, buf_bytes(payload)));
-    const enum error_code error = eval_check_reply_capacity(call, payload->len);
-
-    if (error == ERROR_NONE)
-        reply_bulk(call->reply, buf_bytes(payload));
-    else
-        eval_reply_error(call, error);
-    buf_free(payload);
-}
-
 /* Appends `member` to `all`, in the format of txresult_reply(), if `e` has the member. */
 static void append_member_if_present(struct elements *e, struct bytes member, struct buf *all)
 {
@@ -151,14 +138,14 @@ void eval_txfilter(const struct command_call *call)
     } else if (!is_set_or_zset(item.type)) {
         dump_put_type(&all, ITEM_STRING);
         dump_put_length(&all, 0);
-        finish_and_reply_payload(call, &all);
+        dump_reply_payload(call, &all, KIND_STRING);
     } else if (elements_open(&e, call, call->args[1], item.type)) {
         append_common_members(&e, call->args[2], &all);
         if (all.len == 0) append_first_member(&e, &all);
         elements_close(&e);
         txresult_reply(call, item.type, buf_bytes(&all));
-        buf_free(&all);
     }
+    buf_free(&all);
 }
 
 /* ---- TXRESULT ---- */
@@ -184,11 +171,12 @@ void txresult_reply(const struct command_call *call, enum item_type type, struct
     dump_put_type(&payload, type);
     dump_put_length(&payload, n);
     for (struct cursor in = cursor_of(all); next_result_element(&in, type, &element, &score);) {
-        dump_put_length(&payload, element.len);
-        buf_put(&payload, element.at, element.len);
+        eval_count_element(call);
+        dump_put_string(&payload, element);
         buf_put(&payload, score.at, score.len);
     }
-    finish_and_reply_payload(call, &payload);
+    dump_reply_payload(call, &payload, (enum rdb_kind)payload.at[0]);
+    buf_free(&payload);
 }
 
 bool txresult_supports(const struct command *c)

@@ -13,6 +13,7 @@
 #pragma once
 
 #include "data/command.h"
+#include "data/rdb/dump.h"
 
 enum {
     TXSIZE_SMALL = 1024,
@@ -28,6 +29,9 @@ bool txresult_supports(const struct command *c);
  * as in SORT. */
 uint32_t txresult_destination_arg(const struct command *c, const struct bytes *args,
                                   uint32_t n_args);
+/* Appends the footer to a payload, and replies with the payload or with an error. */
+void dump_reply_payload(const struct command_call *call, struct buf *payload,
+                        enum rdb_kind footer_kind);
 /* Replies with a payload of a list, set or sorted set, or with null if `all` is empty.
  * `all` holds each element as a length-prefixed string. In a sorted set, the score
  * follows each member as a double. */

@@ -105,6 +105,7 @@ void stream_reply_id(struct reply *r, struct stream_id id)
 
 bool stream_check_reply_space(struct stream *s, uint64_t bytes)
 {
+    eval_count_element(s->call);
     if (s->reply_error == ERROR_NONE) s->reply_error = eval_check_reply_capacity(s->call, bytes);
     return s->reply_error == ERROR_NONE;
 }

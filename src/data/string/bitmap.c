@@ -233,16 +233,17 @@ static void combine_sources(const struct command_call *call, enum bitop_kind op,
     const uint64_t ones = op == OP_AND || op == OP_NOT ? len->min : 0;
     const bool has_x = distinguishes_first_source(op);
     struct buf repeated = eval_scratch_buf(call);
-    const struct bitop_result result = {
-        target, op == OP_ONE ? memset(buf_extend(&repeated, len->max), 0, len->max) : NULL};
+    const struct bitop_result result = {target,
+                                        op == OP_ONE ? buf_extend(&repeated, len->max) : NULL};
 
-    memset(target, 0xff, ones);
-    memset(target + ones, 0, len->max - ones);
+    fill_in_steps(repeated.mem, repeated.at, 0, repeated.len);
+    fill_in_steps(repeated.mem, target, 0xff, ones);
+    fill_in_steps(repeated.mem, target + ones, 0, len->max - ones);
     for (uint32_t i = FIRST_SOURCE + (uint32_t)has_x; i < call->n_args; i++)
         apply_bitop_from_key(call, has_x ? OP_OR : op, call->args[i], result);
     if (has_x) {
         const uint64_t x_len = apply_bitop_from_key(call, op, call->args[FIRST_SOURCE], result);
-        if (op != OP_DIFF1) memset(target + x_len, 0, len->max - x_len);
+        if (op != OP_DIFF1) fill_in_steps(repeated.mem, target + x_len, 0, len->max - x_len);
     }
     buf_free(&repeated);
 }

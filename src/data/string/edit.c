@@ -65,7 +65,7 @@ void string_read_zero_padded(const struct command_call *call, const struct item 
     const uint64_t rest = from < end ? end - from : 0, n_stored = len < rest ? len : rest;
 
     if (n_stored > 0) eval_read_string_range(call, call->args[1], item, from, n_stored, out);
-    if (n_stored < len) memset(buf_extend(out, len - n_stored), 0, len - n_stored);
+    if (n_stored < len) fill_in_steps(out->mem, buf_extend(out, len - n_stored), 0, len - n_stored);
 }
 
 bool string_patch_next(struct cursor *in, struct string_patch *out)
@@ -109,11 +109,12 @@ void string_edit_write(struct string_edit *e, uint64_t from, struct bytes bytes)
     if (bytes.len == 0) return;
     if (e->in_patches) {
         buf_put_varint(&e->value_buf, from);
-        buf_put_blob(&e->value_buf, bytes);
+        buf_put_varint(&e->value_buf, bytes.len);
+        buf_put_in_steps(&e->value_buf, bytes);
         return;
     }
     if (!e->in_chunks) {
-        memcpy(e->value_buf.at + e->value_at + from, bytes.at, bytes.len);
+        copy_in_steps(e->value_buf.mem, e->value_buf.at + e->value_at + from, bytes);
         return;
     }
     const struct effect effect = {

@@ -62,8 +62,10 @@ static void pfadd_dense(const struct command_call *call, const struct item *old,
     struct string_edit e;
 
     memcpy(after, before, sizeof after);
-    for (uint32_t i = 2; i < call->n_args; i++)
+    for (uint32_t i = 2; i < call->n_args; i++) {
+        eval_count_element(call);
         grown += hll_add_dense(after, call->args[i]);
+    }
     if (grown > 0) {
         if (!string_edit_begin(&e, call, old, sizeof after, grown)) return;
         write_changed_blocks(&e, before, after);
@@ -78,8 +80,10 @@ static void pfadd_sparse(const struct command_call *call, struct bytes before)
     bool changed = before.len == 0;
 
     if (!merge_hll_or_fail(call, &h, before)) return;
-    for (uint32_t i = 2; i < call->n_args; i++)
+    for (uint32_t i = 2; i < call->n_args; i++) {
+        eval_count_element(call);
         changed |= hll_add(&h, call->args[i]);
+    }
     if (changed) store_hll(call, &h);
     reply_int(call->reply, changed);
 }

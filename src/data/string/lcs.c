@@ -66,6 +66,7 @@ static void fill_lcs_table(const struct lcs *l)
 {
     uint64_t *byte_masks = l->rows + (l->a.len + 1) * l->words_per_row;
 
+    fill_in_steps(l->a.mem, byte_masks, 0, 256 * l->words_per_row * sizeof *l->rows);
     for (size_t j = 0; j < l->b.len; j++)
         byte_masks[l->b.at[j] * l->words_per_row + j / 64] |= UINT64_C(1) << j % 64;
     memset(l->rows, 0xff, l->words_per_row * sizeof *l->rows);
@@ -73,6 +74,7 @@ static void fill_lcs_table(const struct lcs *l)
         const uint64_t *equal = byte_masks + l->a.at[i] * l->words_per_row;
         uint64_t *row = l->rows + i * l->words_per_row, carry = 0;
 
+        coroutine_charge(l->a.mem, l->words_per_row);
         for (size_t w = 0; w < l->words_per_row; w++) {
             const uint64_t part = row[w] + (row[w] & equal[w]), sum = part + carry;
             carry = part < row[w] || sum < part;
@@ -98,6 +100,7 @@ static struct bytes backtrack_lcs(const struct lcs *l, struct reply *matches, ui
     while (i > 0 && j > 0) {
         size_t run = 0;
 
+        eval_count_element(l->call);
         for (; i > 0 && j > 0 && l->a.at[i - 1] == l->b.at[j - 1]; i--, j--, run++)
             l->a.at[l->a.len - ++len] = l->b.at[j - 1];
         if (run == 0) {
@@ -146,7 +149,7 @@ static void compute_lcs_and_reply(struct lcs *l)
         eval_reply_error(l->call, ERROR_LCS_CELLS);
     } else if (size <= REPLY_UNCHECKED_BYTES || eval_require_memory(l->call, size)) {
         eval_charge_script_work(l->call, size);
-        l->rows = mem_alloc_zeroed(l->a.mem, size);
+        l->rows = mem_alloc(l->a.mem, size);
         fill_lcs_table(l);
         reply_lcs_result(l);
         mem_free(l->a.mem, l->rows, size);

@@ -159,20 +159,7 @@ void eval_get(const struct command_call *call)
     if (eval_require_string(call, &item)) reply_string_or_null(call, &item);
 }
 
-static bool string_value_equals(const struct command_call *call, const struct item *old,
-                                struct bytes other)
-{
-    if (eval_string_len(call, old) != other.len) return false;
-    if (eval_string_in_memory(old).at != NULL) return bytes_equal(old->value, other);
-
-    struct buf value = eval_scratch_buf(call);
-    eval_read_string_range(call, call->args[1], old, 0, other.len, &value);
-    const bool is_equal = bytes_equal(buf_bytes(&value), other);
-    buf_free(&value);
-    return is_equal;
-}
-
-enum { DIGEST_LEN = 16, DIGEST_WINDOW_BYTES = 64 * 1024 };
+enum { DIGEST_LEN = 16 };
 
 struct string_reader {
     const struct command_call *call;
@@ -188,10 +175,24 @@ static struct bytes read_next_window(void *ctx)
 
     r->window.len = 0;
     if (rest > 0)
-        eval_read_string_range(r->call, r->call->args[1], r->item, r->at,
-                               rest < DIGEST_WINDOW_BYTES ? rest : DIGEST_WINDOW_BYTES, &r->window);
+        eval_read_string_range(r->call, r->call->args[1], r->item, r->at, min_u64(rest, STEP_BYTES),
+                               &r->window);
     r->at += r->window.len;
     return buf_bytes(&r->window);
+}
+
+static bool string_value_equals(const struct command_call *call, const struct item *old,
+                                struct bytes other)
+{
+    struct string_reader r = {call, old, 0, eval_string_len(call, old), eval_scratch_buf(call)};
+    bool is_equal = r.len == other.len;
+
+    while (is_equal && r.at < r.len) {
+        const struct bytes window = read_next_window(&r);
+        is_equal = memcmp(window.at, other.at + r.at - window.len, window.len) == 0;
+    }
+    buf_free(&r.window);
+    return is_equal;
 }
 
 /* Writes the XXH3 hash of the string at args[1] as hexadecimal digits. */

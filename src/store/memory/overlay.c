@@ -12,6 +12,7 @@ enum {
      * its cells are used, because lookups in a sparse map miss the CPU cache. Shrinking waits until
      * at most RETAINED_CELLS keys remain, so that it takes little time. */
     SPARSE_DIVISOR = 16,
+    HASHED_MAX = 24 << 10, /* An overlay is large from this many positions until it is empty. */
 };
 
 struct overlay overlay_new(struct mem *mem)
@@ -23,6 +24,7 @@ static void free_sorted_map(struct overlay *o)
 {
     if (o->order != NULL) omap_free(o->order);
     o->order = NULL;
+    o->is_large = false;
 }
 
 void overlay_clear(struct overlay *o)
@@ -31,7 +33,12 @@ void overlay_clear(struct overlay *o)
     free_sorted_map(o);
 }
 
-static void rebuild_hash_map(struct overlay *o, bool system_only)
+uint64_t overlay_count(const struct overlay *o)
+{
+    return o->is_large ? omap_count(o->order) : o->chains.count;
+}
+
+static void shrink_hash_map(struct overlay *o)
 {
     struct hmap old = o->chains;
     uint64_t at = 0, position;
@@ -39,37 +46,54 @@ static void rebuild_hash_map(struct overlay *o, bool system_only)
 
     o->chains = hmap_new(old.mem);
     while (hmap_next(&old, &at, &position, &chain))
-        if (!system_only || node_is_system(chain)) hmap_put(&o->chains, position, chain);
+        hmap_put(&o->chains, position, chain);
     hmap_free(&old);
+}
+
+static struct node *find_chain(const struct overlay *o, uint64_t position)
+{
+    return UNLIKELY(o->is_large) ? omap_find(o->order, position) : hmap_find(&o->chains, position);
+}
+
+static void set_chain_head(struct overlay *o, struct node *first)
+{
+    if (UNLIKELY(o->chains.count == HASHED_MAX)) {
+        (void)overlay_iter_from(o, 0);
+        hmap_free(&o->chains);
+        o->is_large = true;
+    }
+    if (LIKELY(!o->is_large)) hmap_put(&o->chains, first->position, first);
+    if (o->order != NULL) *omap_find_or_insert(o->order, first->position) = first;
 }
 
 void overlay_wipe(struct overlay *o)
 {
-    rebuild_hash_map(o, true);
-    free_sorted_map(o);
+    struct omap_iter iter = overlay_iter_from(o, system_kind_start(0).v);
+    struct overlay kept = overlay_new(o->chains.mem);
+    uint64_t position;
+    void *chain;
+
+    while (omap_iter_next(&iter, &position, &chain) && node_is_system(chain))
+        set_chain_head(&kept, chain);
+    overlay_clear(o);
+    *o = kept;
 }
 
 struct node *overlay_find(const struct overlay *o, uint64_t position, struct bytes key)
 {
-    struct node *n = hmap_find(&o->chains, position);
+    struct node *n = find_chain(o, position);
 
     while (n != NULL && !bytes_equal(node_key(n), key))
         n = node_links(n)->next;
     return n;
 }
 
-static void set_chain_head(struct overlay *o, struct node *first)
-{
-    hmap_put(&o->chains, first->position, first);
-    if (o->order != NULL) *omap_find_or_insert(o->order, first->position) = first;
-}
-
 struct node *overlay_put(struct overlay *o, struct node *n)
 {
-    struct node *before = NULL, *at = hmap_find(&o->chains, n->position);
+    struct node *before = NULL, *at = find_chain(o, n->position);
     int order = -1;
 
-    if (UNLIKELY(o->order != NULL) &&
+    if (UNLIKELY(o->order != NULL) && !o->is_large &&
         ++o->n_puts_since_iter > o->chains.count + UNUSED_ORDER_PUTS_MIN)
         free_sorted_map(o);
     /* This loop over the keys with the same sort position is short. Keys rarely share a position,
@@ -94,16 +118,17 @@ void overlay_remove(struct overlay *o, const struct node *n)
 {
     struct node *first = hmap_remove(&o->chains, n->position);
 
-    if (o->order != NULL) omap_remove(o->order, n->position);
+    if (o->order != NULL) first = omap_remove(o->order, n->position);
     for (struct node **at = &first; *at != NULL; at = &node_links(*at)->next)
         if (*at == n) {
             *at = node_links(n)->next;
             break;
         }
     if (first != NULL) set_chain_head(o, first);
+    if (UNLIKELY(o->is_large) && omap_count(o->order) == 0) free_sorted_map(o);
     if (UNLIKELY(o->chains.cap > RETAINED_CELLS && o->chains.count <= RETAINED_CELLS &&
                  o->chains.count < o->chains.cap / SPARSE_DIVISOR))
-        rebuild_hash_map(o, false);
+        shrink_hash_map(o);
 }
 
 struct omap_iter overlay_iter_from(struct overlay *o, uint64_t from)
@@ -122,11 +147,13 @@ struct omap_iter overlay_iter_from(struct overlay *o, uint64_t from)
 
 uint64_t overlay_verify(const struct overlay *o)
 {
+    struct omap_iter iter = o->is_large ? omap_iter_from(o->order, 0) : (struct omap_iter){0};
     uint64_t at = 0, position, nodes = 0;
     void *chain;
 
-    check(o->order == NULL || omap_count(o->order) == o->chains.count);
-    while (hmap_next(&o->chains, &at, &position, &chain)) {
+    check(o->order == NULL || o->chains.count == (o->is_large ? 0 : omap_count(o->order)));
+    while (o->is_large ? omap_iter_next(&iter, &position, &chain)
+                       : hmap_next(&o->chains, &at, &position, &chain)) {
         check(o->order == NULL || omap_find(o->order, position) == chain);
         for (const struct node *n = chain; n != NULL; n = node_links(n)->next, nodes++) {
             const struct node *next = node_links(n)->next;

@@ -4,7 +4,8 @@
  *
  * Nodes with the same sort position form a linked list (chain), sorted by key. A hash map finds the
  * chains. An ordered map of the chains is built when an iteration needs it, and is maintained only
- * while iterations continue. */
+ * while iterations continue. A large overlay has only the ordered map, which never has to be
+ * rebuilt in one piece. */
 #pragma once
 
 #include "base/hmap.h"
@@ -19,6 +20,7 @@ struct overlay {
     /* Number of key versions added since the last overlay_iter_from(). If this grows large,
      * the sorted map `order` is dropped. */
     uint64_t n_puts_since_iter;
+    bool is_large; /* `chains` is empty, and `order` is not NULL. */
 };
 
 /* Returns an empty overlay (map of uncommitted changes). */
@@ -29,6 +31,8 @@ void overlay_clear(struct overlay *o);
  * (internal records such as locks) remain. */
 void overlay_wipe(struct overlay *o);
 
+/* Returns the number of sort positions that have an uncommitted version. */
+uint64_t overlay_count(const struct overlay *o);
 /* Returns the key's latest uncommitted version (node), or NULL. */
 struct node *overlay_find(const struct overlay *o, uint64_t position, struct bytes key);
 /* Adds the uncommitted key version `n`. Returns the same key's previous uncommitted

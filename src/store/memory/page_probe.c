@@ -278,7 +278,8 @@ enum item_type page_probe_select_tree(struct store *s, const struct node *record
     struct item item;
 
     if (cache->probes != NULL && cache->probes->record == record) return cache->probes->type;
-    if (UNLIKELY(s->quarantine != NULL)) return ITEM_NONE;
+    /* The tree of a pinned store may be in the middle of a change. */
+    if (UNLIKELY(s->quarantine != NULL || s->is_pinned)) return ITEM_NONE;
     item.type = node_type(record);
     item.value = node_value(record);
     if (has_cells && !open_large_cells(s, record, &cells, &item)) return ITEM_NONE;

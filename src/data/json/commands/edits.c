@@ -2,12 +2,11 @@
 /* Collects, checks and emits the edits of one command. See edits.h. */
 #include "data/json/commands/edits.h"
 
-#include <stdlib.h>
-
 #include "data/collection/bulk.h"
 
 /* Limits are checked while edits are planned once they have this size. */
 enum { UNCHECKED_BYTES = 64 << 10 };
+enum { EDIT_WORK = 16 }; /* In the units of base/coroutine.h. */
 
 struct planned_edit {
     size_t at, field_len, text_len; /* The field and then the text are at this offset in `bytes`. */
@@ -15,7 +14,7 @@ struct planned_edit {
     double float_delta;
     uint32_t depth;
     bool removes;
-    struct bytes tree_key; /* Set only while the edits are sorted. */
+    struct bytes tree_key; /* Set only while a removal is sorted. */
 };
 
 struct json_edits json_edits_new(const struct command_call *call, struct bytes key)
@@ -68,6 +67,7 @@ void json_edits_add(struct json_edits *edits, const struct json_edit *edit, stru
                              .removes = edit->kind == JSON_EDIT_REMOVE};
     const size_t len = edit->tree_key.len + edit->path.len + edit->text.len + 4 * VARINT_MAX;
 
+    coroutine_charge(edits->bytes.mem, EDIT_WORK);
     edits->size.n_elements += size.n_elements;
     edits->size.bytes += size.bytes + len;
     edits->size.has_long_name |= size.has_long_name;
@@ -78,7 +78,7 @@ void json_edits_add(struct json_edits *edits, const struct json_edit *edit, stru
     buf_reserve(&edits->bytes, len);
     json_edit_encode_field(&edits->bytes, edit);
     p.field_len = edits->bytes.len - p.at;
-    if (edit->text.len > 0) buf_put(&edits->bytes, edit->text.at, edit->text.len);
+    buf_put_in_steps(&edits->bytes, edit->text);
     buf_put(&edits->planned, &p, sizeof p);
 }
 
@@ -95,55 +95,57 @@ static struct effect planned_effect(const struct json_edits *edits, const struct
                            .float_delta = p->float_delta};
 }
 
-static int compare_edits(const void *a_, const void *b_)
+static int compare_edits(const void *a, const void *b)
 {
-    const struct planned_edit *a = a_, *b = b_;
+    const struct planned_edit *x = ((const struct sort_item *)a)->at;
+    const struct planned_edit *y = ((const struct sort_item *)b)->at;
 
-    if (a->depth != b->depth) return a->depth > b->depth ? -1 : 1;
-    if (a->removes != b->removes) return a->removes ? -1 : 1;
-    return a->removes ? bytes_compare(b->tree_key, a->tree_key) : a->at < b->at ? -1 : 1;
+    return x->removes ? bytes_compare(y->tree_key, x->tree_key) : x < y ? -1 : 1;
 }
 
-static void sort_edits(struct json_edits *edits)
+/* Passes the edits to `c` if that is not NULL, and else emits them with these flags. */
+static void perform_edits(struct json_edits *edits, struct collection *c, uint8_t flags)
 {
     struct planned_edit *planned = (void *)edits->planned.at;
+    const size_t n = count_edits(edits);
+    struct sort_item *order = mem_alloc(edits->bytes.mem, n * sizeof *order);
     struct json_edit edit;
 
-    for (size_t i = 0; i < count_edits(edits); i++) {
-        const struct effect e = planned_effect(edits, &planned[i]);
+    for (size_t i = 0; i < n; i++) {
+        struct planned_edit *p = &planned[i];
+
+        eval_count_element(edits->call);
+        order[i] = (struct sort_item){2 * (JSON_DEPTH_MAX - p->depth) + !p->removes, p};
+        if (!p->removes) continue;
+        const struct effect e = planned_effect(edits, p);
         check(json_edit_decode(&e, &edit));
-        planned[i].tree_key = edit.tree_key;
+        p->tree_key = edit.tree_key;
     }
-    qsort(planned, count_edits(edits), sizeof *planned, compare_edits);
+    sort_items(order, n, compare_edits, edits->bytes.mem);
+    for (size_t i = 0; i < n; i++) {
+        struct effect e = planned_effect(edits, order[i].at);
+
+        e.flags = flags;
+        e.has_more_edits = i + 1 < n;
+        e.has_context = edits->context.at != NULL;
+        e.context = edits->context;
+        if (c != NULL)
+            json_apply_effect(c, &e);
+        else
+            elements_emit_unopened(edits->call, &e);
+    }
+    mem_free(edits->bytes.mem, order, n * sizeof *order);
 }
 
 void json_edits_emit(struct json_edits *edits, bool creates)
 {
-    const struct planned_edit *planned = (void *)edits->planned.at;
-
-    if (count_edits(edits) > 1) sort_edits(edits);
     eval_charge_script_work(edits->call, edits->size.n_elements * EVAL_ELEMENT_BYTES);
-    for (size_t i = 0; i < count_edits(edits); i++) {
-        struct effect e = planned_effect(edits, &planned[i]);
-
-        e.flags = creates ? EFFECT_CREATED : 0;
-        e.has_more_edits = i + 1 < count_edits(edits);
-        e.has_context = edits->context.at != NULL;
-        e.context = edits->context;
-        elements_emit_unopened(edits->call, &e);
-    }
+    perform_edits(edits, NULL, creates ? EFFECT_CREATED : 0);
 }
 
 void json_edits_apply(struct json_edits *edits, struct collection *c)
 {
-    const struct planned_edit *planned = (void *)edits->planned.at;
-
-    if (count_edits(edits) > 1) sort_edits(edits);
-    for (size_t i = 0; i < count_edits(edits); i++) {
-        const struct effect e = planned_effect(edits, &planned[i]);
-
-        json_apply_effect(c, &e);
-    }
+    perform_edits(edits, c, 0);
     edits->planned.len = edits->bytes.len = 0;
     edits->size = (struct json_size){0};
 }

@@ -223,6 +223,7 @@ bool json_reply_reserve(struct json_request *q, uint64_t bytes)
                                       ? ERROR_REPLY_MEMORY
                                       : eval_check_reply_capacity(q->call, bytes);
 
+    eval_count_element(q->call);
     return error == ERROR_NONE || json_fail(q, error);
 }
 
@@ -341,6 +342,7 @@ static bool update_each_match(struct json_request *q, const struct json_update *
     for (size_t i = 0; i < q->matches.count && q->edits.error == ERROR_NONE; i++) {
         const struct json_location *match = json_match(&q->matches, i);
 
+        eval_count_element(q->call);
         if ((update->kinds & JSON_KIND_BIT(match->node.kind)) == 0) {
             if (!q->path.is_legacy) reply_null(reply);
             continue;

@@ -2,6 +2,7 @@
 /* Keeps the pages of a temporary document in memory. See whole.h. */
 #include "data/json/commands/whole.h"
 
+#include "base/coroutine.h"
 #include "data/json/stored/layout.h"
 
 static struct buf *page_at(struct json_whole *w, uint64_t number)
@@ -35,6 +36,9 @@ static void drop_page(void *ctx, uint64_t number)
 
 static void put_element(void *tree, struct bytes key, struct bytes value)
 {
+    enum { PUT_WORK = 16 };
+
+    coroutine_charge(((struct tree *)tree)->root_copy.mem, PUT_WORK);
     tree_put(tree, key, value);
 }
 

@@ -7,11 +7,13 @@
  * result. */
 #include <stdio.h>
 
+#include "base/coroutine.h"
 #include "base/minmax.h"
 #include "data/json/path/operators.h"
 #include "data/json/walk.h"
 
 enum { BATCH_ELEMENTS = 64, NAME_BYTES_PER_WORK = 64 };
+enum { LOCATION_WORK = 8 }; /* In the units of base/coroutine.h. */
 
 struct operand {
     size_t start; /* The list ends where the next operand starts. */
@@ -56,6 +58,7 @@ static uint32_t add_location(struct machine *m, const struct json_location *loca
 {
     struct buf *b = m->locations;
 
+    coroutine_charge(b->mem, LOCATION_WORK);
     /* Small results always fit, so that a server at its limit can still read and delete. */
     if (b->cap - b->len < sizeof *location && b->len > 1 << 20 && !mem_has_space(b->mem, b->len))
         m->is_out_of_memory = true;
@@ -273,9 +276,11 @@ static struct loop start_children(struct machine *m)
     if (node->kind == JSON_OBJECT) {
         m->source->ops->members(m->source, node, &m->children);
         loop.end = (m->children.len - loop.batch_at) / sizeof *node;
-        for (size_t at = loop.batch_at; at < m->children.len; at += sizeof *node)
+        for (size_t at = loop.batch_at; at < m->children.len; at += sizeof *node) {
+            coroutine_charge(m->children.mem, 1);
             m->context.comparison.work +=
                 ((const struct json_node *)(m->children.at + at))->name.len / NAME_BYTES_PER_WORK;
+        }
     }
     return loop;
 }
@@ -447,6 +452,7 @@ bool json_program_run(const struct json_program *program, struct json_source *so
         const struct json_instruction *instruction = &code[m.position++];
         /* A lookup reads the source. Other instructions are several times as fast. */
         m.context.comparison.work += instruction->opcode == JSON_OP_STEP || executed % 4 == 0;
+        coroutine_charge(mem, 1);
         execute(&m, instruction);
     }
     buf_free(&m.operands);

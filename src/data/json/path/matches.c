@@ -1,7 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Reads the result of a path, and finds the matches that overlap. */
+#include "base/in_steps.h"
 #include "base/sort.h"
 #include "data/json/path/path.h"
+
+/* Returns the index after `i` in a loop over locations, and charges for the location. */
+static size_t next(struct mem *mem, size_t i)
+{
+    enum { LOCATION_WORK = 2 };
+
+    coroutine_charge(mem, LOCATION_WORK);
+    return i + 1;
+}
 
 static const struct json_location *locations_of(const struct json_matches *matches)
 {
@@ -50,18 +60,18 @@ static void identify_nodes(const struct json_location *locations, size_t count, 
 {
     struct sort_item *items = mem_alloc(mem, count * sizeof *items);
 
-    for (size_t i = 0; i < count; i++)
+    for (size_t i = 0; i < count; i = next(mem, i))
         items[i] = (struct sort_item){locations[i].depth, &locations[i]};
     sort_items(items, count, NULL, mem);
     same[0] = 0;
     for (size_t start = 1, end = 1; start < count; start = end) {
         for (const uint64_t depth = items[start].sort_key;
-             end < count && items[end].sort_key == depth; end++) {
+             end < count && items[end].sort_key == depth; end = next(mem, end)) {
             const struct json_location *location = items[end].at;
             items[end].sort_key = (uint64_t)same[location->parent] << 40 | location->index;
         }
         sort_items(items + start, end - start, compare_names, mem);
-        for (size_t i = start, first = start; i < end; i++) {
+        for (size_t i = start, first = start; i < end; i = next(mem, i)) {
             if (items[i].sort_key != items[first].sort_key ||
                 compare_names(&items[i], &items[first]) != 0)
                 first = i;
@@ -86,19 +96,20 @@ void json_matches_find_overlaps(const struct json_matches *matches, uint32_t *fi
     const size_t count = matches->locations.len / sizeof *locations;
     uint32_t *same = mem_alloc(mem, count * sizeof *same);
     /* For each location that stands for a node, the number of its first match plus 1, or 0. */
-    uint32_t *match_of = mem_alloc_zeroed(mem, count * sizeof *match_of);
+    uint32_t *match_of = mem_alloc(mem, count * sizeof *match_of);
     bool *is_inside = mem_alloc_zeroed(mem, count);
 
+    fill_in_steps(mem, match_of, 0, count * sizeof *match_of);
     identify_nodes(locations, count, same, mem);
-    for (uint32_t i = 0; i < matches->count; i++) {
+    for (size_t i = 0; i < matches->count; i = next(mem, i)) {
         uint32_t *match = &match_of[same[location_index(matches, i)]];
-        if (*match == 0) *match = i + 1;
+        if (*match == 0) *match = (uint32_t)i + 1;
         first[i] = *match - 1;
     }
     /* A parent always precedes its children. */
-    for (size_t i = 1; i < count; i++)
+    for (size_t i = 1; i < count; i = next(mem, i))
         is_inside[i] = is_inside[locations[i].parent] || match_of[same[locations[i].parent]] != 0;
-    for (size_t i = 0; is_nested != NULL && i < matches->count; i++)
+    for (size_t i = 0; is_nested != NULL && i < matches->count; i = next(mem, i))
         is_nested[i] = is_inside[location_index(matches, i)];
     mem_free(mem, same, count * sizeof *same);
     mem_free(mem, match_of, count * sizeof *match_of);
@@ -117,7 +128,7 @@ void json_matches_keep_outermost(struct json_matches *matches)
 
     json_matches_find_overlaps(matches, first, is_nested);
     matches->count = 0;
-    for (size_t i = 0; i < count; i++)
+    for (size_t i = 0; i < count; i = next(mem, i))
         if (first[i] == i && !is_nested[i]) indexes[matches->count++] = indexes[i];
     mem_free(mem, first, count * sizeof *first);
     mem_free(mem, is_nested, count);

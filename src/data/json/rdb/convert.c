@@ -5,6 +5,7 @@
  * They therefore share one loop, and differ only in how they read a name and a node. */
 #include <math.h>
 
+#include "base/coroutine.h"
 #include "data/json/rdb/rdb.h"
 #include "data/json/text/writer.h"
 #include "data/rdb/decoder.h"
@@ -66,6 +67,8 @@ static bool convert(struct converter *c, bool (*read_name)(struct converter *, s
     if (!read_node(c)) return false;
     while (c->writer.depth > 0 && !c->writer.is_full) {
         struct open_container *innermost = &c->open[c->writer.depth - 1];
+
+        coroutine_charge(c->r->mem, 4);
         if (innermost->children_left-- == 0) {
             json_write_close(&c->writer, innermost->kind);
             continue;

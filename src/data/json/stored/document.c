@@ -3,10 +3,12 @@
 #include "data/json/stored/document.h"
 
 #include "base/check.h"
+#include "base/coroutine.h"
 #include "base/sort.h"
 #include "data/json/path/path.h"
 
 enum { BLOCK_BYTES = 8 << 10, UNCHECKED_BYTES = 1 << 20 };
+enum { MEMBER_WORK = 4 }; /* In the units of base/coroutine.h. */
 
 static_assert(sizeof(struct json_prefix) <= sizeof((struct json_node){0}).container,
               "a node holds the prefix of its container");
@@ -157,15 +159,20 @@ static void sort_members(struct json_document *d, struct json_node *members, con
 {
     struct sort_item *items = mem_alloc(d->mem, n * sizeof *items);
 
-    for (size_t i = 0; i < n; i++)
+    for (size_t i = 0; i < n; i++) {
+        coroutine_charge(d->mem, 1);
         items[i] = (struct sort_item){orders[i], &members[i]};
+    }
     sort_items(items, n, NULL, d->mem);
     /* Follow each cycle of the permutation. A member that is in its place has no item. */
     for (size_t first = 0; first < n; first++) {
         const struct json_node displaced = members[first];
 
+        coroutine_charge(d->mem, 1);
         for (size_t to = first; items[to].at != NULL;) {
             const size_t from = (size_t)((const struct json_node *)items[to].at - members);
+
+            coroutine_charge(d->mem, MEMBER_WORK);
             members[to] = from == first ? displaced : members[from];
             items[to].at = NULL;
             to = from;
@@ -194,6 +201,7 @@ static void read_members(struct json_source *source, const struct json_node *obj
         const uint64_t order = decode_node(d, e.key, &e, node);
         const struct bytes key = keep(d, e.key, BYTES_OF(""));
 
+        coroutine_charge(d->mem, MEMBER_WORK);
         node->handle.bytes = key;
         node->name = key.len > 0 ? (struct bytes){key.at + start.len, key.len - start.len} : key;
         is_sorted &= order >= previous;

@@ -293,7 +293,8 @@ static void gather_element(void *ctx, struct bytes key, struct bytes value)
     if (key.len == JSON_PREFIX_MAX && json_key_depth(key) > 1 && g->tree->count > 0)
         remove_orphans(g->tree, key);
     buf_put_blob(&g->encoded, key);
-    buf_put_blob(&g->encoded, value);
+    buf_put_varint(&g->encoded, value.len);
+    buf_put_in_steps(&g->encoded, value);
     g->n++;
 }
 
@@ -307,13 +308,16 @@ static void put_gathered(struct gathered *g)
     const uint8_t *at = g->encoded.at;
     struct bytes value;
 
-    for (size_t i = 0; i < g->n; i++, at = value.at + value.len)
+    for (size_t i = 0; i < g->n; i++, at = value.at + value.len) {
+        coroutine_charge(mem, 2);
         items[i] = (struct sort_item){sort_key_of_text(result_set_decode_element(at, &value)), at};
+    }
     sort_items(items, g->n, result_set_compare_keys, mem);
     for (size_t i = 0; i < g->n; i++) {
         at = items[i].at;
         (void)result_set_decode_element(at, &value);
-        buf_put(&batch, at, (size_t)(value.at + value.len - at));
+        coroutine_charge(mem, 2);
+        buf_put_in_steps(&batch, (struct bytes){at, (size_t)(value.at + value.len - at)});
         if (batch.len < BATCH_BYTES && i + 1 < g->n) continue;
         tree_put_all(g->tree, buf_bytes(&batch));
         batch.len = 0;
@@ -352,6 +356,7 @@ static void insert_elements(struct tree *t, const struct json_edit *edit, struct
             uint8_t *counter = key.at + key.len - sizeof i;
             store_u64be(counter, load_u64be(counter) + 1);
         }
+        coroutine_charge(mem, 4);
         value->source.ops->elements(&value->source, &value->root, i, 1, &node);
         json_expand(&value->source, &node, buf_bytes(&key), 0, mem, gather_element, &g);
     }
@@ -382,11 +387,6 @@ void json_apply_effect(struct collection *c, const struct effect *e)
         /* A removal carries no type, so it may have been meant for a key of another type. */
         if (e->field.at[0] == PART_JSON) collection_apply_plain(c, e);
     } else if (json_edit_decode(e, &edit) && json_key_decode(edit.tree_key, &key)) {
-        /* Sorting charges work, but the store must not be left in the middle of an effect. */
-        const int64_t work_left = mem_temporary(mem)->work_left;
-
-        mem_temporary(mem)->work_left = INT64_MAX;
         (edit.kind == JSON_EDIT_REMOVE ? apply_removal : apply_write)(&c->tree, &edit, &key, mem);
-        mem_temporary(mem)->work_left = work_left;
     }
 }

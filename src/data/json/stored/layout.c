@@ -5,6 +5,7 @@
 #include <math.h>
 
 #include "base/check.h"
+#include "base/in_steps.h"
 #include "base/utf8.h"
 #include "data/collection/collection.h"
 #include "data/json/walk.h"
@@ -149,7 +150,7 @@ void json_node_encode(struct buf *out, const struct json_node *node, uint64_t or
         memcpy(&bits, &node->real, sizeof bits);
         buf_put_u64(out, bits);
     } else if (node->kind == JSON_STRING) {
-        buf_put(out, node->string.at, node->string.len);
+        buf_put_in_steps(out, node->string);
     }
 }
 

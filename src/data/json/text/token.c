@@ -5,6 +5,7 @@
 #include <math.h>
 #include <stdlib.h>
 
+#include "base/in_steps.h"
 #include "base/utf8.h"
 
 /* ---- strings ---- */
@@ -68,15 +69,20 @@ static bool is_plain_word(uint64_t word, uint8_t quote)
 }
 
 /* Advances to the next quote or backslash. */
-static const char *skip_plain_text(struct cursor *in, char quote, bool allows_controls)
+static const char *skip_plain_text(struct cursor *in, char quote, bool allows_controls,
+                                   struct mem *mem)
 {
     const uint8_t *at = in->at;
     const char *problem = NULL;
     uint32_t code;
 
-    while (in->end - at >= 8 && is_plain_word(load_u64le(at), (uint8_t)quote))
-        at += 8;
     while (problem == NULL && at < in->end && *at != (uint8_t)quote && *at != '\\') {
+        if (in->end - at >= 8 && is_plain_word(load_u64le(at), (uint8_t)quote)) {
+            coroutine_charge(mem, 1);
+            at += 8;
+            continue;
+        }
+        coroutine_charge(mem, (uintptr_t)at % 8 == 0);
         if (LIKELY(*at >= ' ' && *at < 0x80)) {
             at++;
         } else if (*at < ' ' && !allows_controls) {
@@ -96,7 +102,7 @@ const char *json_read_string(struct cursor *in, bool allows_controls, struct buf
 {
     const char quote = (char)*in->at++;
     const uint8_t *run = in->at;
-    const char *problem = skip_plain_text(in, quote, allows_controls);
+    const char *problem = skip_plain_text(in, quote, allows_controls, unescaped->mem);
 
     if (problem != NULL) return problem;
     *out = (struct bytes){run, (size_t)(in->at - run)};
@@ -105,11 +111,13 @@ const char *json_read_string(struct cursor *in, bool allows_controls, struct buf
     if (unescaped->cap == 0) buf_reserve(unescaped, (size_t)(in->end - run));
     const size_t start = unescaped->len;
     for (;;) {
-        buf_put(unescaped, run, (size_t)(in->at - run));
+        coroutine_charge(unescaped->mem, 1);
+        buf_put_in_steps(unescaped, (struct bytes){run, (size_t)(in->at - run)});
         if (*in->at++ == (uint8_t)quote) break;
         if ((problem = read_escape(in, quote, unescaped)) != NULL) return problem;
         run = in->at;
-        if ((problem = skip_plain_text(in, quote, allows_controls)) != NULL) return problem;
+        if ((problem = skip_plain_text(in, quote, allows_controls, unescaped->mem)) != NULL)
+            return problem;
     }
     *out = (struct bytes){unescaped->at + start, unescaped->len - start};
     return NULL;

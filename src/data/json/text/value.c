@@ -7,6 +7,7 @@
 
 #include <stdio.h>
 
+#include "base/in_steps.h"
 #include "base/sort.h"
 #include "base/utf8.h"
 #include "data/json/text/token.h"
@@ -14,6 +15,7 @@
 /* A larger object gets a sorted index, so that neither lookups nor the search for repeated names
  * take quadratic time. */
 enum { SMALL_OBJECT_MEMBERS = 16 };
+enum { ENTRY_WORK = 4 }; /* In the units of base/coroutine.h. */
 
 /* The children of a container. */
 struct children {
@@ -102,10 +104,13 @@ static void value_elements(struct json_source *source, const struct json_node *a
 static void value_members(struct json_source *source, const struct json_node *object,
                           struct buf *out)
 {
-    const size_t count = children_of(object).count;
+    const struct children children = children_of(object);
+    struct json_node *nodes = (void *)buf_extend(out, children.count * sizeof *nodes);
 
-    value_elements(source, object, 0, count,
-                   (struct json_node *)buf_extend(out, count * sizeof(struct json_node)));
+    for (uint32_t i = 0; i < children.count; i++) {
+        coroutine_charge(out->mem, ENTRY_WORK);
+        make_node(entry_at(source, children.first + i), &nodes[i]);
+    }
 }
 
 static const struct json_source_ops value_ops = {value_length, value_member, value_members,
@@ -154,11 +159,15 @@ static size_t index_large_object(struct entry *members, size_t count, struct buf
     struct entry *first_of_name = NULL;
     size_t kept = 0;
 
-    for (size_t i = 0; i < count; i++)
+    for (size_t i = 0; i < count; i++) {
+        coroutine_charge(sorted->mem, ENTRY_WORK);
         items[i] = (struct sort_item){sort_key_of_text(name_of(&members[i])), &members[i]};
+    }
     sort_items(items, count, compare_members, sorted->mem);
     for (size_t i = 0; i < count; i++) {
         struct entry *member = &members[(const struct entry *)items[i].at - members];
+
+        coroutine_charge(sorted->mem, ENTRY_WORK);
         if (first_of_name != NULL && bytes_equal(name_of(first_of_name), name_of(member))) {
             take_value(first_of_name, member);
             member->name = NULL;
@@ -168,8 +177,10 @@ static size_t index_large_object(struct entry *members, size_t count, struct buf
         }
     }
     mem_free(sorted->mem, items, count * sizeof *items);
-    for (size_t i = 0; i < count; i++)
+    for (size_t i = 0; i < count; i++) {
+        coroutine_charge(sorted->mem, 1);
         if (members[i].name != NULL) members[kept++] = members[i];
+    }
     return kept;
 }
 
@@ -213,6 +224,7 @@ static bool has_space(const struct parser *p, const struct buf *b, size_t bytes)
 
 static const char *push_current(struct parser *p)
 {
+    coroutine_charge(p->stack.mem, ENTRY_WORK);
     if (!has_space(p, &p->stack, sizeof p->current)) return OUT_OF_MEMORY;
     memcpy(buf_extend(&p->stack, sizeof p->current), &p->current, sizeof p->current);
     return NULL;
@@ -231,7 +243,8 @@ static const char *close_container(struct parser *p)
     p->current.children.first_sorted = (uint32_t)(value->sorted.len / sizeof(uint32_t));
     if (container->kind == JSON_OBJECT) count = finish_object(children, count, &value->sorted);
     p->current.children.count = (uint32_t)count;
-    buf_put(&value->entries, children, count * sizeof *children);
+    buf_put_in_steps(&value->entries,
+                     (struct bytes){(uint8_t *)children, count * sizeof *children});
     p->stack.len = p->open[--p->depth] * sizeof *container;
     return NULL;
 }

@@ -7,6 +7,7 @@
 #include <stdio.h>
 
 #include "base/decimal.h"
+#include "base/in_steps.h"
 #include "base/text.h"
 #include "data/json/walk.h"
 
@@ -50,18 +51,26 @@ static void put_escape(struct buf *out, uint8_t c)
     buf_put_u8(out, (uint8_t) "0123456789abcdef"[c & 0xf]);
 }
 
-void json_put_string(struct buf *out, struct bytes text)
+static void put_escaped(struct buf *out, struct bytes text)
 {
     size_t written = 0;
 
-    buf_put_u8(out, '"');
     for (size_t i = 0; i < text.len; i++) {
         if (LIKELY(text.at[i] >= ' ' && text.at[i] != '"' && text.at[i] != '\\')) continue;
         buf_put(out, text.at + written, i - written);
         put_escape(out, text.at[i]);
         written = i + 1;
     }
-    if (written < text.len) buf_put(out, text.at + written, text.len - written);
+    buf_put(out, text.at + written, text.len - written);
+}
+
+void json_put_string(struct buf *out, struct bytes text)
+{
+    buf_put_u8(out, '"');
+    for (size_t at = 0, n; at < text.len; at += n) {
+        n = charge_next_bytes(out->mem, text.len - at);
+        put_escaped(out, (struct bytes){text.at + at, n});
+    }
     buf_put_u8(out, '"');
 }
 

@@ -4,3 +4,16 @@ executable('workloads',
     include_directories: [src_inc, include_directories('../unit')],
     link_with: [sennit_core, unit_support],
 )
+
+observed = ['server_new', 'server_on_client_data', 'server_peer_received', 'server_on_job_done',
+            'server_end_iteration']
+wraps = []
+foreach name : observed
+    wraps += '-Wl,--wrap=' + name
+endforeach
+executable('steps',
+    'steps.c', '../unit/memory_cluster.c', id_headers,
+    include_directories: [src_inc, include_directories('../unit')],
+    link_args: wraps,
+    link_with: [sennit_core, unit_support],
+)

@@ -176,6 +176,7 @@ enum { REPORT_FD = 3, REPORT_TEXT_MAX = 6000 };
     MARK(group_deliveries, "stream entries delivered to a consumer group")                         \
     MARK(unknown_deliveries, "entries delivered by a read of unknown outcome")                     \
     MARK(busy_notices, "busy notices sent")                                                        \
+    MARK(suspended_effects, "iterations that ended within an effect")                              \
     MARK(apply_steps, "iterations that ended within a large entry")                                \
     MARK(hung_server_checks, "iterations after a hung server had to be replaced")                  \
     MARK(hang_failovers, "failovers after a hang whose time was checked")                          \

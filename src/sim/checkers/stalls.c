@@ -110,14 +110,21 @@ static void check_no_checkpoint_in_entry(struct machine *m, struct shard *s)
 void stalls_after_iteration(struct machine *m)
 {
     struct world *w = m->world;
+    uint32_t at = 0;
 
+    for (struct shard *s; w->plan->apply_work_max > 0 &&
+                          (s = server_next_replica(m->process->server, &at)) != NULL;) {
+        check_no_checkpoint_in_entry(m, s);
+        w->report.marks[MARK_suspended_effects] += shard_has_partial_entry(s) &&
+                                                   store_is_pinned(shard_store(s));
+    }
     if (w->plan->work_us == 0) return;
     const struct machine *hung = find_only_hung_machine(w);
     if (hung == NULL || hung != w->hung_machine) w->hung_since_ns = w->time.now_ns;
     w->hung_machine = hung;
     const bool is_overdue = w->time.now_ns > w->hung_since_ns + REPLACED_WITHIN_MS * NS_PER_MS;
     w->report.marks[MARK_hung_server_checks] += is_overdue;
-    uint32_t at = 0;
+    at = 0;
     for (struct shard *s; (s = server_next_replica(m->process->server, &at)) != NULL;) {
         const struct raft_info info = shard_raft_status(s);
         check_no_checkpoint_in_entry(m, s);

@@ -410,6 +410,7 @@ struct plan {
     /* The work per event loop iteration for MODE multi replication (shard/multi/site_budget.h), or
      * 0 for the default. */
     uint32_t multi_work_max;
+    uint32_t apply_work_max; /* The same for applying entries (shard/apply.c). */
     /* Adds collection clients, which are the only users of the keyspace "own". See
      * collections.h. */
     bool collection_clients;

@@ -192,6 +192,7 @@ static void draw_machine_settings(struct world *w, struct machine *m)
     if (w->plan->log_cache_bytes > 0) l->log_cache_bytes = w->plan->log_cache_bytes;
     if (w->plan->log_bytes_checkpoint > 0) l->log_bytes_checkpoint = w->plan->log_bytes_checkpoint;
     if (w->plan->multi_work_max > 0) l->multi_work_max = w->plan->multi_work_max;
+    if (w->plan->apply_work_max > 0) l->apply_work_max = w->plan->apply_work_max;
     if (w->plan->segment_bytes > 0) {
         l->wal_segment_bytes = l->log_bytes_checkpoint = w->plan->segment_bytes;
         l->wal_keep_bytes = 0;

@@ -40,6 +40,22 @@ static const struct plan plans[] = {
         .policies = {"MODE raft", "MODE primary ACK 1 READ any", "MODE raft SHARDS 4"},
     },
     {
+        .name = "trees-effects",
+        .about = "collections with so small a budget that followers suspend single effects, during "
+                 "kills, failovers, checkpoints and snapshots",
+        .machines = 3, .shards = 1, .faults_ms = 12000, .collection_clients = true,
+        .traits = PLAN_SHORT_LOGS | PLAN_CHECKPOINTS | PLAN_ANY_POLICY,
+        .multi_work_max = 2, .apply_work_max = 4,
+        .net_min_us = 100, .net_max_us = 4000, .sync_min_us = 100, .sync_max_us = 5000,
+        .faults = {
+            {FAULT_KILL, 1, 3, 50, 3000, 0, 0}, {FAULT_PARTITION, 1, 3, 500, 3000, 0, 0},
+            {FAULT_FAILOVER, 2, 6, 0, 0, 0, 0},
+        },
+        .marks = {MARK_suspended_effects, MARK_elections, MARK_snapshots},
+        .n_marks = 3,
+        .policies = {"MODE raft", "MODE primary ACK 1 READ any", "MODE raft SHARDS 4"},
+    },
+    {
         .name = "trees-long",
         .about = "fields and members of more than 64 KB: kills, power cuts, cut links and "
                  "snapshots",

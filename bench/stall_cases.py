@@ -121,7 +121,7 @@ WHOLE_KEY = """
     RESTORE {t} 0 {dump} -> +OK"""
 
 DATA_SETS = (
-    DataSet("zset", "BATCH ZADD {k} <# #>", "ZRANGE {k} 0 -1; BATCH ZMSCORE {k} <#>",
+    DataSet("zset", "BATCH ZADD {k} <# #>", "DUMP {k}; ZINTERCARD 1 {k}",
             "BATCH ZREM {k} <#>", """
     ZRANGE {k} 0 -1 WITHSCORES -> *{n2}
     ZREVRANGE {k} 0 -1 -> *{n}
@@ -157,7 +157,7 @@ DATA_SETS = (
     BZPOPMIN {k} 1 -> *3 $8 {k} $8 {first}
     BZPOPMAX {k} 1 -> *3 $8 {k} $8 {last}""" + WHOLE_KEY),
 
-    DataSet("set", "BATCH SADD {k} <#>", "SMEMBERS {k}", "BATCH SREM {k} <#>", """
+    DataSet("set", "BATCH SADD {k} <#>", "DUMP {k}", "BATCH SREM {k} <#>", """
     SMEMBERS {k} -> *{n}
     SMISMEMBER {k} <#> -> *{n} :1
     SRANDMEMBER {k} {half} -> *{half}
@@ -224,7 +224,7 @@ DATA_SETS = (
     KEYSPACE DROP {space} -> +OK
     KEYSPACE ALTER {space} SHARDS 2 -> +OK""", is_limited_in_paxos=False),
 
-    DataSet("hash", "BATCH HSET {k} <# #>", "HGETALL {k}", "BATCH HDEL {k} <#>", """
+    DataSet("hash", "BATCH HSET {k} <# #>", "DUMP {k}", "BATCH HDEL {k} <#>", """
     HGETALL {k} -> *{n2}
     HKEYS {k} -> *{n}
     HVALS {k} -> *{n}
@@ -247,7 +247,7 @@ DATA_SETS = (
     HGETEX {k} EX 9999 FIELDS {n} <#> -> *{n} $8 {first}
     HSETEX {k} EX 9999 FIELDS {n} <# 1> -> :1""" + WHOLE_KEY),
 
-    DataSet("list", "BATCH RPUSH {k} <#>", "LRANGE {k} 0 -1", "LTRIM {k} {n} -1", """
+    DataSet("list", "BATCH RPUSH {k} <#>", "DUMP {k}", "LTRIM {k} {n} -1", """
     LRANGE {k} 0 -1 -> *{n} $8 {first}
     LINDEX {k} {half} -> $8
     LPOS {k} {last} -> :{n_less}
@@ -308,7 +308,7 @@ DATA_SETS = (
 
     DataSet("stream", "EACH XADD {k} #-1 f #; XGROUP CREATE {k} g 0; XGROUP CREATE {k} new 0; "
             "BATCH XREADGROUP GROUP g c COUNT {n} STREAMS {k} >",
-            "XRANGE {k} - +; XPENDING {k} g - + {n}",
+            "DUMP {k}",
             "BATCH XACK {k} g <#-1>; BATCH XDEL {k} <#-1>", """
     XRANGE {k} - + -> *{n}
     XREVRANGE {k} + - -> *{n}
@@ -332,7 +332,7 @@ DATA_SETS = (
     XGROUP DELCONSUMER {k} g c -> :{n}
     XGROUP DESTROY {k} g -> :1""" + WHOLE_KEY, modes=("raft", "primary", "multi")),
 
-    DataSet("geo", "BATCH GEOADD {k} <1.# 1.# #>", "ZRANGE {k} 0 -1; BATCH ZMSCORE {k} <#>",
+    DataSet("geo", "BATCH GEOADD {k} <1.# 1.# #>", "DUMP {k}; ZINTERCARD 1 {k}",
             "BATCH ZREM {k} <#>", """
     GEOPOS {k} <#> -> *{n} *2
     GEOHASH {k} <#> -> *{n} $11

@@ -27,6 +27,7 @@ static bool read_hll_key(const struct command_call *call, struct bytes key, stru
 
 static bool merge_hll_or_fail(const struct command_call *call, struct hll *h, struct bytes value)
 {
+    coroutine_charge(eval_scratch_allocator(call), value.len / 8);
     return value.len == 0 || hll_merge(h, value) || eval_fail(call, ERROR_HLL_CORRUPT);
 }
 

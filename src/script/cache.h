@@ -109,10 +109,10 @@ struct sandbox *script_get_sandbox(struct script_cache *s, struct script *script
 void script_cache_clear(struct script_cache *s); /* Removes all scripts from the cache. */
 
 /* Returns whether further scripts must wait for the next event loop iteration. Without
- * this pause, many slow scripts in a row would delay heartbeats and cause an election. */
+ * this pause, many short scripts in a row would delay all other clients. */
 static inline bool scripts_must_yield(const struct script_cache *s)
 {
-    return s->spent_ns >= 50 * NS_PER_MS;
+    return s->spent_ns >= 8 * NS_PER_MS;
 }
 
 /* Counts the steps of glob matching (base/glob/glob.h) as script run time. A pipeline with

@@ -10,7 +10,8 @@ from test_steps import counters, in_steps
 from wire import table
 
 ARGS = ("--request-timeout", "5m", "--busy-reply-threshold", "5m")
-KEYSPACES = {"r": "MODE raft", "p": "MODE primary", "m": "MODE multi", "other": "MODE raft"}
+KEYSPACES = {"r": "MODE raft", "p": "MODE primary", "m": "MODE multi", "x": "MODE paxos",
+             "other": "MODE raft"}
 DELAY = "for i = 1, 1e6 do end "
 # The script spins unless it has an argument.
 SPIN = "redis.call('INCR', KEYS[1]) while not ARGV[1] do end return redis.call('GET', KEYS[1])"
@@ -37,7 +38,7 @@ def suspended(server, *commands):
         yield c
 
 
-@pytest.mark.parametrize("name", ["r", "p", "m"])
+@pytest.mark.parametrize("name", ["r", "p", "m", "x"])
 def test_other_shards_run_the_same_script_until_it_is_killed(server, name):
     key, other = f"{name}:killed", f"other:{name}"
     with suspended(server, ("EVAL", SPIN, 1, key)) as spinner, server.conn() as waiter:
@@ -71,6 +72,14 @@ def test_a_function_outlives_its_library_and_a_kill_undoes_its_transaction(serve
     assert table(server.ask("FUNCTION", "STATS"))["running_script"] is None
 
 
+def test_a_kill_undoes_a_transaction_over_several_shards(server):
+    commands = ["MULTI"], ["SET", "p:across", 1], ["EVAL", SPIN, 1, "r:across"], ["EXEC"]
+    with suspended(server, *commands) as spinner:
+        assert server.ask("SCRIPT", "KILL") == "OK"
+        assert "killed by user" in [spinner.read() for _ in commands][-1]
+    assert server.ask("GET", "p:across") is server.ask("GET", "r:across") is None
+
+
 @pytest.mark.parametrize("name", ["r", "p", "m"])
 def test_a_long_script_writes_and_publishes_once(server, name):
     script = ("redis.call('INCR', KEYS[1]) redis.call('PUBLISH', 'news', 'first') "
@@ -86,12 +95,13 @@ def test_a_long_script_writes_and_publishes_once(server, name):
         assert c("LRANGE", keys[1], 0, -1) == [b"%d" % i for i in range(1, 5001)]
 
 
-def test_monitor_does_not_show_the_abandoned_start_of_a_script(server):
+@pytest.mark.parametrize("key", ["r:k", "m:k"])
+def test_monitor_does_not_show_the_abandoned_start_of_a_script(server, key):
     script = f"redis.call('ECHO', 1) {DELAY} redis.call('ECHO', 2)"
     with server.conn() as monitor:
-        assert server.ask("EVAL", "return 1", 1, "r:k") == 1
+        assert server.ask("EVAL", "return 1", 1, key) == 1
         assert monitor("MONITOR") == "OK"
-        assert in_steps([server], lambda: server.ask("EVAL", script, 1, "r:k")) is None
+        assert in_steps([server], lambda: server.ask("EVAL", script, 1, key)) is None
         assert read_lines(monitor, 4)[2:] == ['[0 lua] "ECHO" "1"', '[0 lua] "ECHO" "2"']
 
 

@@ -42,7 +42,8 @@ struct lua_State;
 struct script {
     struct bytes text;
     char sha[SCRIPT_SHA_LEN + 1];
-    uint8_t flags; /* Bits of enum script_flag. */
+    uint8_t flags;      /* Bits of enum script_flag. */
+    bool awaits_memory; /* A long run had to wait for memory, which may still be scarce. */
     /* The Lua state that holds the compiled script, or NULL if that state was evicted.
      * script_get_sandbox() then creates a new one. */
     struct sandbox *sandbox;

@@ -35,6 +35,7 @@ struct function_library {
     /* The Lua state in which the library's code has run. NULL until a function of the
      * library is first called. */
     struct sandbox *sandbox;
+    bool awaits_memory; /* As in struct script. */
 };
 
 struct library_function {

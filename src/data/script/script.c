@@ -215,6 +215,24 @@ static bool apply_script_flags(struct script_run *r, uint8_t flags)
     return eval_fail(call, call->full_error);
 }
 
+/* Returns whether the run was suspended, and then had to wait for memory. */
+static bool has_waited_late(const struct script_run *r)
+{
+    return r->execution.was_suspended && r->abort_error != ERROR_NONE &&
+           r->abort_error == r->call->full_error;
+}
+
+/* Makes a long script that has had to wait for memory wait before it starts, until the shortage
+ * ends. Otherwise the end of each run would cause the next retry. Returns whether it waits. */
+static bool await_memory_early(const struct script_run *r, bool *awaits_memory)
+{
+    if (LIKELY(!*awaits_memory) || r->is_read_only) return false;
+    *awaits_memory = r->call->full_error != ERROR_NONE &&
+                     eval_retry_when_memory_frees(r->call, true);
+    if (*awaits_memory) eval_reply_error(r->call, r->call->full_error);
+    return *awaits_memory;
+}
+
 void eval_script(const struct command_call *call)
 {
     const enum command_id id = call->command->id;
@@ -229,8 +247,11 @@ void eval_script(const struct command_call *call)
         if (by_sha) eval_reply_error(call, ERROR_NOSCRIPT);
         return;
     }
-    if (apply_script_flags(&r, script->flags))
-        run_script(&r, bytes_of_str(script->sha), script_get_sandbox(call->scripts, script));
+    if (!apply_script_flags(&r, script->flags) || await_memory_early(&r, &script->awaits_memory))
+        return;
+    run_script(&r, bytes_of_str(script->sha), script_get_sandbox(call->scripts, script));
+    script = has_waited_late(&r) ? script_cache_find(call->scripts, r.name) : NULL;
+    if (script != NULL) script->awaits_memory = true;
 }
 
 void eval_fcall(const struct command_call *call)
@@ -246,6 +267,7 @@ void eval_fcall(const struct command_call *call)
         return;
     }
     if (!parse_script_keys_and_args(call, &r) || !apply_script_flags(&r, f.flags)) return;
+    if (await_memory_early(&r, &f.library->awaits_memory)) return;
     r.execution.fcall_name = call->command->name;
     struct buf why = eval_scratch_buf(call);
     struct sandbox *sandbox = function_library_sandbox(call->scripts, f.library, &why);
@@ -255,6 +277,8 @@ void eval_fcall(const struct command_call *call)
     else
         reply_errorf(call->reply, "ERR %.*s", (int)why.len, (const char *)why.at);
     buf_free(&why);
+    if (has_waited_late(&r) && library_set_find_function(&call->scripts->functions, r.name, &f))
+        f.library->awaits_memory = true;
 }
 
 static void handle_script_exists(const struct command_call *call)

@@ -4,6 +4,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "base/coroutine.h"
 #include "data/command.h"
 #include "data/script/function.h"
 
@@ -169,6 +170,41 @@ static void eval_keys_are_found_by_numkeys(void **state)
     expect(db, "EVAL x 2 a", "-ERR Number of keys can't be greater than number of args", "");
 }
 
+static bool always_await_memory(void *ctx, bool throttled)
+{
+    (void)ctx;
+    return throttled;
+}
+
+static void run_late_writer(void *db)
+{
+    run_script(db, "for i = 1, 1e5 do end return redis.call('SET', KEYS[1], 1)");
+}
+
+static uint32_t count_suspensions(struct test_db *db)
+{
+    struct coroutine *c = coroutine_new(&db->mem);
+    uint32_t n = 0;
+
+    for (coroutine_start(c, run_late_writer, db); !coroutine_resume(c, 10000);)
+        n++;
+    coroutine_free(c);
+    return n;
+}
+
+static void long_script_runs_once_while_it_waits_for_memory(void **state)
+{
+    struct test_db *db = *state;
+
+    db->view.await_memory = always_await_memory;
+    db->is_disk_full = true;
+    assert_true(count_suspensions(db) > 0 && db->aborted);
+    assert_true(count_suspensions(db) == 0 && db->aborted);
+    db->is_disk_full = false;
+    assert_true(count_suspensions(db) > 0 && !db->aborted);
+    assert_string_equal(db->effects, "put a 1 new");
+}
+
 #define TEST(f) cmocka_unit_test_setup_teardown(f, test_db_setup, test_db_teardown)
 
 int main(void)
@@ -183,6 +219,7 @@ int main(void)
         TEST(script_checks_access_to_undeclared_keys),
         TEST(script_writes_fail_if_read_only_or_disk_full),
         TEST(functions_may_read_and_delete_on_full_disk),
+        TEST(long_script_runs_once_while_it_waits_for_memory),
         TEST(too_large_script_reply_is_refused),
         TEST(eval_keys_are_found_by_numkeys),
     };

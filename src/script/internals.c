@@ -96,6 +96,36 @@ void *internals_intern_string(lua_State *L, const char *text, size_t len, size_t
     return created;
 }
 
+bool internals_is_string_table_full(lua_State *L)
+{
+    enum { LARGE_BUCKETS_MIN = 1 << 14 };
+    const struct vm_global *global = vm_state_of(L)->global;
+
+    return global->n_buckets >= LARGE_BUCKETS_MIN &&
+           global->n_strings >= (uint32_t)global->n_buckets;
+}
+
+void internals_grow_string_table(lua_State *L, void (*report_work)(lua_State *L, size_t work))
+{
+    enum { WORK_PER_BUCKET = 4 };
+    struct vm_global *global = vm_state_of(L)->global;
+    struct vm_string **old = global->buckets;
+    const size_t n = (size_t)global->n_buckets, size = n * sizeof(void *);
+
+    global->buckets = memset(internals_resize_block(L, NULL, 0, 2 * size), 0, 2 * size);
+    global->n_buckets *= 2;
+    for (size_t i = 0; i < n; i++) {
+        for (struct vm_string *s = old[i], *next; s != NULL; s = next) {
+            struct vm_string **bucket = string_table_bucket(L, s->hash);
+            next = s->next;
+            s->next = *bucket;
+            *bucket = s;
+        }
+        report_work(L, WORK_PER_BUCKET);
+    }
+    (void)internals_resize_block(L, old, size, 0);
+}
+
 struct vm_memory *internals_memory(lua_State *L)
 {
     return &vm_state_of(L)->global->memory;

@@ -34,6 +34,14 @@ void *internals_intern_sampled(lua_State *L, const char *text,
  * compared with the text to `*compared_bytes`. */
 void *internals_intern_string(lua_State *L, const char *text, size_t len, size_t *compared_bytes);
 
+/* Returns whether the string table is large, and the next new string would make Lua double it. */
+bool internals_is_string_table_full(lua_State *L);
+/* Doubles the string table as Lua would, but calls report_work() for each bucket. */
+void internals_grow_string_table(lua_State *L, void (*report_work)(lua_State *L, size_t work));
+/* Lua's allocator, which counts the bytes and raises an error if it fails. */
+void *internals_resize_block(lua_State *L, void *old, size_t size_old,
+                             size_t size) __asm__("luaM_realloc_");
+
 /* The part of Lua's global_State that decides when to collect garbage. */
 struct vm_memory {
     size_t collect_at_bytes; /* Lua calls luaC_step() once `used_bytes` has reached this value. */

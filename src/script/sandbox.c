@@ -164,6 +164,10 @@ void *sandbox_create_string(lua_State *L, const char *text, size_t len)
 {
     size_t compared_bytes = 0;
 
+    /* Lua would move a million strings in one piece. */
+    if (internals_is_string_table_full(L) && lua_getallocf(L, NULL) == sandbox_realloc &&
+        sandbox_is_borrowed(sandbox_of(L)))
+        internals_grow_string_table(L, sandbox_report_work);
     if (len < INTERNALS_SAMPLED_LEN || lua_getallocf(L, NULL) != sandbox_realloc ||
         sandbox_is_legacy(L))
         return internals_intern_sampled(L, text, len);

@@ -139,6 +139,16 @@ static void a_suspended_script_survives_other_runs_and_a_flush(void **state)
     assert_int_equal(j.result, MIXED_RESULT);
 }
 
+static void strings_stay_unique_while_their_table_grows(void **state)
+{
+    struct job j;
+
+    start_job(&j, *state,
+              "local t, n = {}, 0 for i = 1, 70000 do t['s' .. i] = i end collectgarbage() "
+              "for i = 1, 70000 do if t['s' .. i] == i then n = n + 1 end end return n");
+    assert_int_equal(finish_job(&j), 70000);
+}
+
 static void pcall_cannot_catch_a_kill(void **state)
 {
     struct fixture *f = *state;
@@ -222,6 +232,8 @@ int main(void)
         cmocka_unit_test_setup_teardown(a_script_can_be_abandoned_at_every_suspension, set_up,
                                         tear_down),
         cmocka_unit_test_setup_teardown(a_suspended_script_survives_other_runs_and_a_flush, set_up,
+                                        tear_down),
+        cmocka_unit_test_setup_teardown(strings_stay_unique_while_their_table_grows, set_up,
                                         tear_down),
         cmocka_unit_test_setup_teardown(pcall_cannot_catch_a_kill, set_up, tear_down),
         cmocka_unit_test_setup_teardown(the_time_limit_counts_only_the_steps, set_up, tear_down),

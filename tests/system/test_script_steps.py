@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """A long script is suspended, and holds only its own shard: src/script/execution.h."""
 import contextlib
+import select
 
 import pytest
 
@@ -25,6 +26,10 @@ def server():
             assert cluster[0].ask("KEYSPACE", "CREATE", name, *options.split()) == "OK"
         cluster.wait_ready()
         yield cluster[0]
+
+
+def running_function(server):
+    return table(server.ask("FUNCTION", "STATS"))["running_script"]
 
 
 @contextlib.contextmanager
@@ -63,13 +68,13 @@ def test_a_function_outlives_its_library_and_a_kill_undoes_its_transaction(serve
         assert server.ask("FUNCTION", "LOAD", "REPLACE", LIBRARY.replace("INCR", "DECR")) == b"lib"
         assert server.ask("FCALL", "spin", 1, "other:f", "end") == b"0"
         assert server.ask("FUNCTION", "FLUSH") == "OK"
-        running = table(table(server.ask("FUNCTION", "STATS"))["running_script"])
+        running = table(running_function(server))
         assert running["command"] == [b"fcall", b"spin"]
         assert server.ask("SCRIPT", "KILL").code == "NOTBUSY"
         assert server.ask("FUNCTION", "KILL") == "OK"
         assert "killed by user with FUNCTION KILL" in [spinner.read() for _ in commands][-1]
     assert server.ask("MGET", "r:before", "r:f") == [None, None]
-    assert table(server.ask("FUNCTION", "STATS"))["running_script"] is None
+    assert running_function(server) is None
 
 
 def test_a_kill_undoes_a_transaction_over_several_shards(server):
@@ -145,6 +150,7 @@ def test_followers_and_deposed_leaders_suspend_scripts(make_cluster):
     cluster = make_cluster(3, args=ARGS, partitions=True)
     assert cluster[0].ask("KEYSPACE", "CREATE", "a", "MODE", "raft", "READ", "any") == "OK"
     cluster.wait_ready()
+    assert cluster[0].ask("FUNCTION", "LOAD", LIBRARY) == b"lib"
     leader, follower = cluster.wait_leader("a"), cluster.followers("a")[0]
     with follower.conn(timeout=120) as c:
         assert c("SET", "a:k", 7) == "OK"
@@ -154,15 +160,19 @@ def test_followers_and_deposed_leaders_suspend_scripts(make_cluster):
             assert c("EVAL_RO", read, 1, "a:k") == b"7"
             return counters([follower], "requests_split") > 0
         wait_until(is_read_by_follower)
-    with suspended(leader, ("EVAL", SPIN, 1, "a:k")) as spinner:
+    with suspended(leader, ("FCALL", "spin", 1, "a:k")) as spinner:
         cluster.isolate(leader)
         cluster.wait_leader("a", server=follower, other_than=leader)
-        assert follower.ask("EVAL", SPIN, 1, "a:k", "end") == b"8"
+        assert follower.ask("FCALL", "spin", 1, "a:k", "end") == b"8"
+        wait_until(lambda: running_function(leader) is None, what="the cancellation")
         cluster.heal()
-        # The old leader cancels the script, which then starts again on the new leader.
-        wait_until(lambda: any(s.ask("SCRIPT", "KILL") == "OK" for s in cluster.others(leader)))
-        assert "killed" in spinner.read()
-    assert leader.ask("SCRIPT", "KILL").code == "NOTBUSY"
+
+        def has_reply():  # The request fails, or starts again on a leader.
+            for server in cluster:
+                server.ask("FUNCTION", "KILL")
+            return select.select([spinner.sock], [], [], 0)[0]
+        wait_until(has_reply)
+        assert "nothing was applied" in spinner.read()
     cluster.wait_equal_digests("a")
     assert leader.ask("EVAL_RO", read, 1, "a:k") == b"8"
 

@@ -137,7 +137,8 @@ static void inspect_shard(struct workload_run *run, const struct machine *m, enu
     struct leader_state *seen = &r->last_seen[m - run->world->machines][side][shard];
     struct shard *s = machine_find_replica(m, r->groups[side][shard]);
 
-    if (s == NULL || !s->is_ready) return;
+    /* The store of a suspended request holds changes that are not logged yet. */
+    if (s == NULL || !s->is_ready || s->steps.is_suspended) return;
     if (EXEMPT(unreadable_store, m->has_flipped_byte)) {
         /* The store cannot be read, so any script that was sent may have run. */
         if (side == SOURCE) r->version_max[shard] = r->n_scripts[shard];

@@ -42,7 +42,7 @@ check_types() {
 
 phase_rules() {
     expect "the cores do no I/O and have no writable globals" tools/purity.sh
-    expect "modules include downward only" tools/floors.py
+    expect "modules and their folders form layers" tools/floors.py
     expect "the release build has no mutants" tools/mutants.py
     expect "the list of exemptions matches the checkers" tools/exemptions.py
     expect "the reference pages match the tables in the source" tools/reference.sh build

@@ -11,8 +11,10 @@
 #include "base/text.h"
 #include "controller/bootstrap.h"
 #include "peer/clock_sync.h"
-#include "route/authorize.h"
+#include "replication/raft/raft.h"
 #include "route/outage.h"
+#include "route/request/authorize.h"
+#include "shard/shard.h"
 
 struct server_id admin_known_leader(const struct server *s, struct group_id group)
 {

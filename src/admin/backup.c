@@ -25,8 +25,9 @@
 #include "controller/integrity.h"
 #include "meta/former_shard.h"
 #include "meta/reshard.h"
-#include "shard/multi/site_completeness.h"
-#include "shard/relog/relog.h"
+#include "route/request/task.h"
+#include "shard/multi/replication/site_completeness.h"
+#include "shard/replica/relog.h"
 #include "shard/reshard/reshard.h"
 
 #define NO_SUCH_SHARD "ERR no such shard; SHARD LIST shows the shard numbers"
@@ -393,8 +394,7 @@ void backup_begin_command(struct server *s, struct client_ctx *c, struct bytes n
 
     begin->group = group;
     begin->term = info.term;
-    if (!MUTATED(s->config.mutant == MUTANT_backup_of_checkpoint))
-        begin->required_index = info.last;
+    if (!IS_MUTANT(s->config.mutant, backup_of_checkpoint)) begin->required_index = info.last;
     task_submit_request(s, &begin->task, request_new_leader_check(s, group));
     task_start(s, &begin->task);
 }

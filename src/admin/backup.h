@@ -17,7 +17,7 @@
 #pragma once
 
 #include "admin/admin.h"
-#include "store/disk/export.h"
+#include "store/readers/export.h"
 
 struct backup_shard_export {
     struct group_id group;

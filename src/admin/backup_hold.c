@@ -5,11 +5,12 @@
  *
  * Cross-shard transactions wait from HOLD until the shards are frozen, which is one or
  * two event loop iterations after FIX. Other commands are not delayed. */
-#include "shard/txn/backup_hold.h"
+#include "shard/replica/backup_hold.h"
 
 #include <stdio.h>
 
 #include "admin/backup.h"
+#include "route/request/task.h"
 
 /* Maximum time that BACKUP FIX waits for the shards to write their checkpoints. */
 enum { CHECKPOINT_WAIT_MS = 60000 };

@@ -17,7 +17,10 @@
 #include "admin/slot_map.h"
 #include "base/hash.h"
 #include "meta/record.h"
+#include "replication/raft/raft.h"
 #include "route/outage.h"
+#include "route/request/request.h"
+#include "shard/shard.h"
 
 /* Writes the servers to list for a slot range, including the master, and returns their
  * number. */

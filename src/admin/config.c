@@ -14,8 +14,8 @@
 #include "controller/controller.h"
 #include "controller/propagation.h"
 #include "meta/default_eviction.h"
-#include "route/task.h"
-#include "shard/feed_source.h"
+#include "route/request/task.h"
+#include "shard/replica/feed_source.h"
 
 enum { VALUE_TEXT_MAX = 4096, HOST_POLL_MS = 2 };
 

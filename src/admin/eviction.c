@@ -5,8 +5,8 @@
 #include "admin/status/mirror_status.h"
 #include "controller/reshard/control.h"
 #include "meta/record.h"
-#include "route/authorize.h"
-#include "route/task.h"
+#include "route/request/authorize.h"
+#include "route/request/task.h"
 
 struct keyspace_usage {
     /* The sums over the shards. A limit of 0 means unlimited. */

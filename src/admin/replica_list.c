@@ -9,7 +9,9 @@
 #include <string.h>
 
 #include "admin/admin.h"
+#include "replication/raft/raft.h"
 #include "route/stats/report.h"
+#include "shard/shard.h"
 
 /* ---- helpers for both commands ---- */
 

@@ -15,7 +15,7 @@
 #include "context/out_of_space.h"
 #include "context/shell_command.h"
 #include "controller/integrity.h"
-#include "shard/corruption.h"
+#include "shard/replica/corruption.h"
 #include "store/disk/scrub_step.h"
 
 #define PROGRESS_KEY BYTES_OF("S")
@@ -286,7 +286,7 @@ void scrub_on_tick(struct server *s)
         start_scrub_pass(s);
     }
     scrub->step.records_max = STEP_RECORDS;
-    scrub->step.bug_skips = MUTATED(s->config.mutant == MUTANT_scrub_skips_records);
+    scrub->step.bug_skips = IS_MUTANT(s->config.mutant, scrub_skips_records);
     scrub_step_open(&scrub->step, s->config.kv);
     start_scrub_job(s, false);
 }

@@ -12,6 +12,7 @@
 
 #include "admin/admin.h"
 #include "meta/record.h"
+#include "route/request/request.h"
 
 enum {
     COMMON_FIELDS = 12,

@@ -16,7 +16,7 @@
 
 #include "admin/admin.h"
 #include "pubsub/pubsub.h"
-#include "route/slot_set.h"
+#include "route/fanout/slot_set.h"
 
 struct slot_map {
     struct server *s;

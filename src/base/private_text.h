@@ -3,7 +3,7 @@
  *
  * Such a text is not a struct bytes, so it cannot be written to a reply, a document or a log by
  * mistake. The only way to read the text is a function that takes a *viewer*, who is the recipient
- * of the output. client_viewer() (route/authorize.h) returns the viewer for a client.
+ * of the output. client_viewer() (route/request/authorize.h) returns the viewer for a client.
  * docs/internals/access-control.md lists the outputs. */
 #pragma once
 

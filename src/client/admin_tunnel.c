@@ -278,7 +278,7 @@ static void deliver_chunk(struct server *s, struct admin_tunnel *t, struct clien
 static bool is_broken(const struct server *s, const struct admin_tunnel *t)
 {
     const bool may_have_lost = peer_send_conn_id(s, t->key.peer).v != t->peer_conn.v &&
-                               !MUTATED(s->config.mutant == MUTANT_tunnel_ignores_loss);
+                               !IS_MUTANT(s->config.mutant, tunnel_ignores_loss);
 
     return t->is_closed || may_have_lost || s->now.ns > t->received_at.ns + SILENCE_MS * NS_PER_MS;
 }

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Pauses and evicts clients whose buffers use too much memory. See buffers.h. */
 #include "client/client.h"
+#include "route/request/request.h"
 
 enum {
     /* A client is evicted after it was stalled in this many periodic checks, which are 100 ms

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Enforces the limits on client buffers: client-output-buffer-limit for one client, and
- * maxmemory-clients for all clients together. route/backpressure/client_memory.h defines the total,
+ * maxmemory-clients for all clients together. route/client_memory.h defines the total,
  * the usage and the share.
  *
  * When memory is short, the server first stops parsing the commands of the clients that

@@ -1,8 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Applies the write throttle (route/backpressure/throttle.h) to writes that span several shards.
+/* Applies the write throttle (route/request/throttle.h) to writes that span several shards.
  * Such a write waits before it starts. If it waited at one of its shards, its locks in the other
  * shards would delay other clients' reads and deletes. */
 #include "client/multi.h"
+#include "route/request/throttle.h"
 
 /* Returns whether a server began to throttle writes (at `since`, or 0 for never) before the client
  * began to wait. Later throttling does not count, because busy servers could otherwise delay the

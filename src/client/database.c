@@ -13,6 +13,7 @@
 #include "client/client.h"
 #include "controller/meta_position.h"
 #include "data/collection/blocking.h"
+#include "route/request/task.h"
 #include "store/scratch_store.h"
 
 /* ---- SELECT, SWAPDB ---- */

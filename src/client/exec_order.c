@@ -105,7 +105,7 @@ static bool may_inline_in_batch(struct server *s, const struct client_ctx *c,
     struct slot_set slots;
 
     if (home == NULL) return false;
-    if (MUTATED(s->config.mutant == MUTANT_exec_inlines_all) && id == COMMAND_DBSIZE) return true;
+    if (IS_MUTANT(s->config.mutant, exec_inlines_all) && id == COMMAND_DBSIZE) return true;
     if (!mode_allows_inlining(s, o, id, &meta_keyspace(&s->meta, home->keyspace)->policy))
         return false;
     /* With --present cluster, commands such as KEYS and SCAN must report only this
@@ -206,8 +206,8 @@ bool exec_order_compute(struct server *s, const struct client_ctx *c, struct exe
          * passed. CLIENT TRACKING and CLIENT CACHING are not delayed, because an
          * untracked read would leave a stale entry in the client's cache. */
         if ((has_fence || o->has_watches) && e->role == EXEC_LOCAL &&
-            !MUTATED(s->config.mutant == MUTANT_exec_local_unguarded) &&
-            e->step < o->guarded_step && !exec_command_sets_tracking(e->command))
+            !IS_MUTANT(s->config.mutant, exec_local_unguarded) && e->step < o->guarded_step &&
+            !exec_command_sets_tracking(e->command))
             e->step = o->guarded_step - STAGE_BATCH + STAGE_AFTER;
         o->sorted[i] = (uint64_t)e->step << 32 | i;
     }

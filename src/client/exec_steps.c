@@ -13,8 +13,8 @@
 #include "base/text.h"
 #include "client/exec_order.h"
 #include "client/multi.h"
-#include "route/authorize.h"
-#include "route/reshard/cutover.h"
+#include "route/request/authorize.h"
+#include "route/request/cutover.h"
 #include "script/cache.h"
 
 enum {
@@ -262,7 +262,7 @@ static void store_read_reply(const struct server *s, struct exec_steps *x, struc
  * each command of the failed step. */
 static void fail_step(struct server *s, struct exec_steps *x, struct bytes reply)
 {
-    x->stopped = !x->wrote || !MUTATED(s->config.mutant == MUTANT_exec_continues);
+    x->stopped = !x->wrote || !IS_MUTANT(s->config.mutant, exec_continues);
     if (!x->wrote) {
         buf_put(&x->failure, reply.at, reply.len);
         return;

@@ -5,6 +5,7 @@
 #include "client/permission.h"
 #include "controller/controller.h"
 #include "controller/meta_position.h"
+#include "route/request/task.h"
 
 /* ---- the lookup, which is a task with an empty reply ----
  *

@@ -4,6 +4,7 @@
 #include "client/input_grant.h"
 
 #include "client/client.h"
+#include "route/request/throttle.h"
 
 enum {
     /* A client that sends nothing for this long loses its priority (its turn) for memory grants. */

@@ -6,7 +6,7 @@
  * clients with large input are in a list, oldest first.
  *
  *  I1  Shared grants take at most a quarter of --memory together. Growing writes get them
- *      only while the write throttle (route/backpressure/throttle.h) has memory to spare.
+ *      only while the write throttle (route/request/throttle.h) has memory to spare.
  *  I2  The oldest client has the "turn". It gets a grant of any size, if necessary after
  *      all other writers have waited for memory to drain. So one command always
  *      completes, even though the size of a command is not known in advance.

@@ -3,9 +3,10 @@
 /* This file queues the commands of MULTI and submits them at EXEC. See multi.h. */
 
 #include "data/keys/database.h"
-#include "route/authorize.h"
-#include "route/reshard/cutover.h"
-#include "route/stats/cross_slot.h"
+#include "route/cross_slot.h"
+#include "route/request/authorize.h"
+#include "route/request/cutover.h"
+#include "route/request/throttle.h"
 
 /* A mirror applies each cut as one transaction, so `--cross-shard no` does not bind an import. */
 static bool may_span_shards(const struct server *s, const struct client *c)

@@ -12,6 +12,7 @@
 #include "base/text.h"
 #include "client/client.h"
 #include "client/permission.h"
+#include "route/request/task.h"
 #include "script/cache.h"
 
 /* The longest pause, 139 years. This limit keeps the time in nanoseconds within 64

@@ -1,13 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Applies a user's permissions to a connection. session_dispatch_command() checks every command
  * with permission_is_denied() before the command has any effect, and exec_steps.c checks queued
- * commands again. route/authorize.h describes how the permissions reach scripts and other
+ * commands again. route/request/authorize.h describes how the permissions reach scripts and other
  * servers. */
 #pragma once
 
 #include "client/client.h"
 #include "context/users_check.h"
-#include "route/authorize.h"
+#include "route/request/authorize.h"
 
 /* Returns whether the client's user may not run the command. For an unrestricted user this
  * costs one test of a flag. A command that is unknown (NULL) or has the wrong arity gets

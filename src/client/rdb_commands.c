@@ -4,8 +4,8 @@
 
 #include "context/rdb_host.h"
 #include "meta/admission/admission.h"
-#include "route/authorize.h"
-#include "route/task.h"
+#include "route/request/authorize.h"
+#include "route/request/task.h"
 
 enum {
     WAIT_POLL_MS = 10,

@@ -23,7 +23,7 @@
 #include "controller/reshard/space.h"
 #include "controller/retention/registrations.h"
 #include "route/publish.h"
-#include "route/reshard/source_positions.h"
+#include "route/request/source_positions.h"
 
 #define NOT_FOR_SUBSCRIBERS                                                                        \
     "ERR Can't execute '%s': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are "    \

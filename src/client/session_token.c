@@ -21,15 +21,15 @@
  *
  * The replica that evaluates a later command checks its state against the connection's
  * position with shard_check_position(). The position of the reply then replaces the old one.
- * route/reshard/source_positions.h handles positions from before or after a resharding. */
+ * route/request/source_positions.h handles positions from before or after a resharding. */
 #include "base/hash.h"
 #include "base/hex.h"
 #include "base/mutation.h"
 #include "client/client.h"
 #include "meta/reshard.h"
-#include "route/reshard/source_positions.h"
-#include "route/task.h"
-#include "shard/position.h"
+#include "route/request/source_positions.h"
+#include "route/request/task.h"
+#include "shard/replica/position.h"
 
 enum {
     TOKEN_FORMAT = 1,
@@ -82,7 +82,8 @@ static void fill_empty_positions(struct server *s, struct client_ctx *c)
         if (p->seen.index.v != 0) continue;
         p->seen = client_required_position(c, p->group);
         const struct group_state *gs = server_group_state_find(s, p->group);
-        if (is_serving_site(gs) && !shard_is_acceptor(gs->shard)) refresh_token_position(s, p);
+        if (is_serving_site(gs) && !shard_has_capability(gs->shard, CAPABILITY_QUORUM_WRITES))
+            refresh_token_position(s, p);
     }
 }
 
@@ -251,7 +252,7 @@ void session_resume_command(struct server *s, struct client *c, struct bytes tex
     switch (result) {
     case TOKEN_VALID:
         /* This mutant, a deliberate bug for the simulator, ignores the token. */
-        if (MUTATED(s->config.mutant == MUTANT_token_ignored)) {
+        if (IS_MUTANT(s->config.mutant, token_ignored)) {
             client_reply_simple(s, &c->client_ctx, "OK");
             break;
         }

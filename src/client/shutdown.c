@@ -9,6 +9,7 @@
  * acknowledged writes are already in the log. There is no wait to skip, because the
  * leadership transfer has a time limit. */
 #include "client/client.h"
+#include "route/request/task.h"
 
 enum {
     OPTION_NOSAVE = 1 << 0,

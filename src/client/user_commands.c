@@ -15,6 +15,7 @@
 #include "controller/meta_position.h"
 #include "controller/propagation.h"
 #include "meta/users.h"
+#include "route/request/task.h"
 
 /* The maximum total size of a command's arguments, including their struct bytes. */
 enum { COMMAND_BYTES_MAX = 2 * META_USERS_BYTES_MAX };
@@ -96,8 +97,7 @@ static bool continue_after_user_change(struct server *s, struct user_command *u)
     struct task *t = &u->task;
 
     if (t->last_result.outcome == ERROR_NOLEADER) return task_fail(t, ERROR_NOQUORUM);
-    if (t->last_result.outcome != ERROR_NONE ||
-        MUTATED(s->config.mutant == MUTANT_users_unconfirmed))
+    if (t->last_result.outcome != ERROR_NONE || IS_MUTANT(s->config.mutant, users_unconfirmed))
         return task_reply_with_last_result(t);
     if (t->deadline.ns == 0) t->deadline.ns = s->now.ns + 2 * server_request_timeout_ns(s);
     if (reconcile_meta_applied_index(s).v < t->last_result.meta_index.v) return false;

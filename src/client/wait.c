@@ -13,7 +13,8 @@
 #include "client/client.h"
 #include "meta/reshard.h"
 #include "route/replica_count.h"
-#include "route/reshard/source_positions.h"
+#include "route/request/source_positions.h"
+#include "route/request/task.h"
 
 enum {
     LEADER_WAIT_MS_MAX = 2000,
@@ -137,7 +138,8 @@ static void record_successor_position(struct server *s, struct wait_task *w)
     client_record_position(w->task.reply->client_ctx, last->group, &last->seen, true);
     if (shard == NULL) return;
     w->next_slot = shard->slot_last + 1u;
-    if (meta_shard_is_paxos(&s->meta, shard) && shard->n_voters / 2 < w->n_replicas_min)
+    if (meta_shard_has_capability(&s->meta, shard, CAPABILITY_QUORUM_WRITES) &&
+        shard->n_voters / 2 < w->n_replicas_min)
         w->n_replicas_min = shard->n_voters / 2;
 }
 
@@ -196,7 +198,7 @@ static bool needs_replica_poll(const struct server *s, const struct wait_task *w
     const struct meta_shard *shard = meta_shard(&s->meta, group);
 
     return w->is_waitaof || w->poll != NULL ||
-           (shard != NULL && meta_shard_is_paxos(&s->meta, shard));
+           (shard != NULL && meta_shard_has_capability(&s->meta, shard, CAPABILITY_QUORUM_WRITES));
 }
 
 /* Polls the replicas of one shard for whether they have the connection's last write.

@@ -3,6 +3,7 @@
  * last change. The connection keeps these positions for the next EXEC. A WATCH of many keys works
  * like several smaller ones, each in an event loop iteration of its own. */
 #include "client/multi.h"
+#include "route/request/task.h"
 
 static bool is_watch_error_reply(struct bytes reply)
 {

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Makes reads of several shards wait for memory. See wide_reads.h. */
 #include "client/client.h"
+#include "route/request/request.h"
 
 enum {
     CHARGE_MIN_BYTES = 1 << 20,

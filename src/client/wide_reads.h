@@ -2,7 +2,7 @@
 /* Limits the memory of "wide reads": KEYS, and reads whose keys are in several shards.
  *
  * A wide read collects its reply from the shards, so the server cannot withhold the reply
- * as route/backpressure/reply_flow.h does. Instead, a wide read waits before it starts. The reads
+ * as route/request/reply_flow.h does. Instead, a wide read waits before it starts. The reads
  * that run concurrently have a budget of half of maxmemory-clients. Each is charged by the size of
  * its client's last such reply, and generously if that size is unknown. */
 #pragma once

@@ -9,7 +9,6 @@
 #include "base/client_port.h"
 #include "base/ids.h"
 #include "base/mem.h"
-#include "context/mutant.h"
 #include "context/output_limits.h"
 #include "store/disk/kv.h"
 #include "wal/wal.h"
@@ -90,7 +89,7 @@ struct server_limits {
     uint64_t log_cache_bytes; /* Bytes of Raft log entries cached in memory per group. */
     uint64_t uncommitted_bytes_max;
     /* The budget for applying committed entries in one event loop iteration. One unit is about one
-     * small change to a key (shard/apply.c). */
+     * small change to a key (shard/replica/apply.c). */
     uint64_t apply_work_max;
     uint64_t wal_segment_bytes, wal_keep_bytes, wal_keep_max_bytes;
     uint64_t replace_after_ns;
@@ -98,7 +97,7 @@ struct server_limits {
     /* Rate limit for sending snapshots, shared by all shards. 0 means unlimited. */
     uint64_t transfer_bytes_per_s;
     /* Units of MODE multi replication work per event loop iteration
-     * (shard/multi/site_budget.h). */
+     * (shard/replica/site_budget.h). */
     uint32_t multi_work_max;
     /* The size of a range in a differential snapshot, and the size up to which a snapshot
      * is sent in full (shard/catch_up/ranges.h). */
@@ -201,7 +200,7 @@ struct server_config {
     /* Disables the health checks and event messages of admin/status/status.h. The simulator sets
      * this field in most plans, so that recorded seeds still reproduce the same runs. */
     bool without_timeline;
-    /* Disables the timestamps in log entries (shard/time/entry_time.h). The simulator sets this
+    /* Disables the timestamps in log entries (shard/txn/entry_time.h). The simulator sets this
      * field in runs that do not read the change feed, so that recorded seeds still reproduce the
      * same runs. */
     bool without_entry_times;
@@ -222,10 +221,8 @@ struct server_config {
      * its old cluster time to make contact (server/lost_disk.c). */
     uint64_t new_cluster_wait_ns;
     struct server_limits limits;
-    /* Deliberate bug to enable. Only the simulator sets this to anything but
-     * MUTANT_NONE. */
-    enum mutant mutant;
-    struct kv kv; /* The storage engine, already open. */
+    const char *mutant; /* Only the simulator sets this (base/mutation.h). */
+    struct kv kv;       /* The storage engine, already open. */
     /* The WAL files found on disk. The array is used only during server_new(). */
     const struct wal_file *wal_files;
     uint32_t n_wal_files;

@@ -36,8 +36,9 @@
 #include "context/latency.h"
 #include "context/notice.h"
 #include "meta/meta.h"
-#include "shard/multi/site_budget.h"
-#include "shard/shard.h"
+#include "shard/notifications.h"
+#include "shard/replica/site_budget.h"
+#include "shard/types.h"
 #include "store/fetch.h"
 
 struct server;
@@ -148,7 +149,7 @@ struct server_stats {
     uint64_t iteration_buckets[ITERATION_BUCKETS];
     struct duration_histogram wal_sync, checkpoint, iteration;
     /* Clients that were disconnected by maxmemory-clients and by their own output limits,
-     * and forwarded requests that this leader has deferred (route/backpressure/reply_flow.h). */
+     * and forwarded requests that this leader has deferred (route/request/reply_flow.h). */
     uint64_t evicted_clients, output_limit_disconnections, replies_deferred;
     uint64_t acl_denied[ACL_LOG_REASON_END]; /* Denials by enum acl_log_reason. */
     /* Clients that were disconnected because they did not authenticate. */

@@ -4,6 +4,7 @@
 
 #include "base/stats/counters.h"
 #include "context/context.h"
+#include "shard/shard.h"
 
 const char *const error_labels[ERROR_LABELS] = {
     "BADPOLICY", "BUSYGROUP", "BUSYKEY",  "CLOCKSKEW", "CORRUPT",   "CROSSSLOT", "DONE",

@@ -3,7 +3,7 @@
  * does not change them.
  *
  * Requests and errors are counted by the server that the client is connected to
- * (route/stats/calls.h). Lookups, elections and the like are counted by the replica where
+ * (route/calls.h). Lookups, elections and the like are counted by the replica where
  * they happen. Each replica points directly to the counters of its keyspace, so counting
  * needs no lookup and no memory per shard.
  *
@@ -17,7 +17,7 @@
 #include "base/private_text.h"
 #include "base/stats/histogram.h"
 #include "data/usage/usage.h"
-#include "shard/shard.h"
+#include "shard/types.h"
 
 struct server;
 
@@ -34,7 +34,7 @@ struct keyspace_stats {
     /* Number of writes to keys that a failover rolled back on this server. */
     uint64_t discarded_writes;
     /* Number of requests that have keys in different hash slots, and that would fail if those slots
-     * were in different shards (route/stats/cross_slot.h). */
+     * were in different shards (route/cross_slot.h). */
     uint64_t cross_slot_requests;
     uint64_t feed_requests; /* Requests on the streams of the change feed. */
     struct shard_counts shards;
@@ -60,7 +60,7 @@ struct keyspace_stats_table {
     /* meta.version_non_shard and meta.n_shards at the last keyspace_stats_on_meta_change(). */
     uint64_t version;
     uint32_t n_shards;
-    /* The prefixes of keys in keyspace `default` that route/stats/cross_slot.h has noted. */
+    /* The prefixes of keys in keyspace `default` that route/cross_slot.h has noted. */
     struct prefix_filter cross_slot_prefixes, mixed_prefixes;
     struct usage_table usage; /* controller/preview/commands.c selects its commands. */
 };

@@ -5,7 +5,7 @@
 #include "controller/integrity.h"
 #include "meta/postponement.h"
 #include "replication/multi/causal.h"
-#include "shard/corruption.h"
+#include "shard/replica/corruption.h"
 
 enum { BLOCKED_MS = 1000, REPEAT_MS = 200 };
 
@@ -50,7 +50,8 @@ static bool is_change_blocked(const struct server *s, const struct group_state *
     return gs->controller->integrity != NULL && shard_is_corrupt(gs->shard) &&
            meta_can_postpone_change(&s->meta, record, s->identity.server) &&
            keeps_refusing_transfers(s, gs, record) &&
-           (shard_is_acceptor(gs->shard) || are_other_replicas_empty(s, gs, record));
+           (shard_has_capability(gs->shard, CAPABILITY_JOINT_MEMBER_LISTS) ||
+            are_other_replicas_empty(s, gs, record));
 }
 
 /* Asks the meta leader to postpone or resume the change. Returns whether that was sent. */

@@ -101,7 +101,7 @@ static void list_problems(const struct server *s, struct probes *probes)
     probes->problem[0] = 0;
     for (const struct probe *p = probes->at; p < probes->at + probes->n; p++) {
         if (p->result == PROBE_NO_REPLY) {
-            if (!MUTATED(s->config.mutant == MUTANT_init_skips_unreachable))
+            if (!IS_MUTANT(s->config.mutant, init_skips_unreachable))
                 add_problem(probes->problem, p, "is unreachable: ", p->text);
         } else if (p->result == PROBE_OBJECTS && s->identity.server.v == 0) {
             add_problem(probes->problem, p, "", p->text);
@@ -136,7 +136,7 @@ static bool choose_member_to_join(struct bootstrap *b, struct probes *probes)
 static bool is_founder(const struct server *s, const struct probes *probes)
 {
     return probes->at[0].incarnation.v == s->incarnation.v ||
-           MUTATED(s->config.mutant == MUTANT_init_any_founder);
+           IS_MUTANT(s->config.mutant, init_any_founder);
 }
 
 /* Records a round of probes in which no server had data. Returns whether an earlier round had the

@@ -8,7 +8,7 @@
 #include "controller/reshard/control.h"
 #include "controller/reshard/sender.h"
 #include "controller/retention/retention.h"
-#include "route/stats/cross_slot.h"
+#include "route/cross_slot.h"
 
 void controller_init(struct server *s)
 {

@@ -23,7 +23,9 @@
  *      tombstone for that purpose. */
 #pragma once
 
+#include "replication/raft/entry.h"
 #include "route/route.h"
+#include "wire/meta_command.h"
 
 struct force_reports;
 struct shard_close_task;

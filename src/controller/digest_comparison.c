@@ -5,7 +5,7 @@
  *   1. The leader chooses its last log index and sends COMPARE to all members. No member
  *      can have applied a later entry, because the leader has not sent one yet. The
  *      comparison therefore needs no log entry.
- *   2. Each member hashes its data at that index (shard/repair.c). The leader repeats
+ *   2. Each member hashes its data at that index (shard/replica/repair.c). The leader repeats
  *      COMPARE until each member has replied with a digest, cannot compute one, or is
  *      unreachable.
  *   3. The leader sends the outcome, again with COMPARE. If more than half of all members
@@ -194,7 +194,7 @@ static void decide_outcome(const struct server *s, struct digest_comparison *c)
         const struct compared_member *member = &c->members[i];
         if (member->digest.progress != DIGEST_KNOWN) continue;
         n_known++;
-        const bool bug = MUTATED(s->config.mutant == MUTANT_leader_digest_wins) &&
+        const bool bug = IS_MUTANT(s->config.mutant, leader_digest_wins) &&
                          member->id.v == s->identity.server.v;
         const uint32_t n_equal = bug ? c->n_members + 1
                                      : count_equal_digests(c, member->digest.hash);

@@ -8,6 +8,7 @@
 #include "peer/clock_sync.h"
 #include "replication/multi/causal.h"
 #include "replication/raft/quorum.h"
+#include "route/backpressure/disk_health.h"
 #include "route/outage.h"
 
 enum { RANK_HEALTHY = 0, RANK_DELETES_ONLY, RANK_UNUSABLE, RANK_COUNT };
@@ -190,7 +191,7 @@ static void update_replica_withheld(struct server *s, struct group_state *gs,
                              disk_rank(s, s->identity.server) != RANK_HEALTHY &&
                              quorum_disk_rank(s, record) == RANK_HEALTHY &&
                              has_working_replica(s, gs, record) &&
-                             !MUTATED(s->config.mutant == MUTANT_failed_disk_serves);
+                             !IS_MUTANT(s->config.mutant, failed_disk_serves);
     d->is_withheld = d->is_withheld
                          ? d->has_better_replicas || is_missing_peer_writes(s, gs, record)
                          : d->has_better_replicas && others_have_received_all(s, gs);
@@ -214,7 +215,7 @@ static void apply_disk_rules_to_shard(struct server *s, struct group_state *gs)
         return;
     }
     d->has_better_replicas = disk_failover_should_not_lead(s, gs, s->identity.server) &&
-                             !MUTATED(s->config.mutant == MUTANT_failed_disk_leads);
+                             !IS_MUTANT(s->config.mutant, failed_disk_leads);
     if (d->has_better_replicas) transfer_to_better_disk(s, gs, record);
 }
 

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Moves leadership and clients away from a server whose disk is full or hangs
- * (route/backpressure/disk_state.h).
+ * (route/backpressure/disk_health.h).
  *
  * A disk's "rank" is 0 if the disk works, 1 if it accepts only deletes or has just recovered,
  * and 2 if it accepts nothing or its server is unreachable. A shard's "quorum rank" is the

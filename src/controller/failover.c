@@ -6,7 +6,7 @@
  * of each shard, one shard at a time. The leader pauses writes, lets the new leader catch
  * up, and transfers leadership (RAFT_TRANSFER_TO). The old leader replies once the
  * successor is known, or when the transfer is abandoned, which loses no data.
- * route/leader_transfer.h describes the leader's side.
+ * route/request/leader_transfer.h describes the leader's side.
  *
  * After each transfer, META_COMMAND_PREFER pins the new leader, so that leader balancing
  * does not undo the transfer. If the meta shard has no majority, the pin fails and
@@ -20,6 +20,8 @@
 #include "controller/controller.h"
 #include "controller/disk_failover.h"
 #include "meta/region_option.h"
+#include "route/backpressure/disk_health.h"
+#include "route/request/task.h"
 #include "shard/keyspace_error.h"
 
 /* FAILOVER ... TO REGION waits at most this many request timeouts for the shards to get their
@@ -317,7 +319,7 @@ void failover_run_command(struct server *s, struct client_ctx *c, const struct b
         error = error_by_code(ERROR_NOKEYSPACE)->text;
     } else if (error == NULL && o.force && log_loss_accept(s, c, keyspace->id)) {
         return;
-    } else if (keyspace->policy.mode != MODE_RAFT && keyspace->policy.mode != MODE_PRIMARY) {
+    } else if (!policy_has_capability(&keyspace->policy, CAPABILITY_LEADER)) {
         error = keyspace_error_format(ERROR_NEEDS_LEADER, "failover", keyspace, text);
     }
     if (error != NULL) {
@@ -334,8 +336,7 @@ void failover_run_command(struct server *s, struct client_ctx *c, const struct b
         forced_failover_start(s, c, keyspace, to);
         return;
     }
-    if (keyspace->policy.mode == MODE_PRIMARY && keyspace->policy.failover == FAILOVER_MANUAL &&
-        to.v != 0) {
+    if (policy_has_single_voter(&keyspace->policy) && to.v != 0) {
         forced_failover_move_voter(s, c, keyspace, to);
         return;
     }

@@ -21,7 +21,8 @@
 #include "controller/controller.h"
 #include "meta/reshard.h"
 #include "meta/reshard_change.h"
-#include "shard/repair.h"
+#include "route/request/task.h"
+#include "shard/replica/repair.h"
 
 enum { REPORTS_WAIT_MS = 3000, WAIT_TIMEOUTS = 4 };
 
@@ -81,7 +82,7 @@ static bool advance_replica_failover(struct server *s, const struct meta_shard *
 
     if (group_state_replica(gs) == NULL || retire_if_log_is_detached(s, gs)) return false;
     const struct raft_info info = shard_raft_status(gs->shard);
-    const bool bug_unfenced = MUTATED(s->config.mutant == MUTANT_force_unfenced);
+    const bool bug_unfenced = IS_MUTANT(s->config.mutant, force_unfenced);
     if (term_epoch(info.term) < shard->epoch && !bug_unfenced) {
         shard_fence_older_epochs(gs->shard, shard->epoch, s->now);
         group_state_mark_dirty(s, gs);
@@ -201,7 +202,7 @@ static bool can_choose_new_leader(const struct server *s, const struct meta_shar
                                   const struct force_reports *reports)
 {
     const uint32_t members = (uint32_t)shard->n_voters + shard->n_learners + shard->n_old;
-    const bool bug_leased = MUTATED(s->config.mutant == MUTANT_force_before_lease_ends);
+    const bool bug_leased = IS_MUTANT(s->config.mutant, force_before_lease_ends);
     const uint64_t lease_ns = bug_leased ? 0 : s->config.limits.election_ns;
 
     if (reports->n_reports >= members) return true;

@@ -17,6 +17,7 @@
 #include "controller/disk_failover.h"
 #include "controller/integrity.h"
 #include "replication/multi/causal.h"
+#include "route/backpressure/disk_health.h"
 #include "route/outage.h"
 #include "store/disk_size.h"
 
@@ -44,7 +45,7 @@ static struct server_id find_source(struct server *s, struct group_state *gs,
                    : (struct server_id){0};
     if (record == NULL || !meta_shard_has_member(record, s->identity.server) ||
         (s->wal_errno == 0 && !s->route->throttle.is_over_limit) ||
-        MUTATED(s->config.mutant == MUTANT_rebuild_needs_leader))
+        IS_MUTANT(s->config.mutant, rebuild_needs_leader))
         return (struct server_id){0};
     for (uint32_t i = 0; i < record->n_voters; i++) {
         const struct server_id id = record->voters[i];
@@ -125,8 +126,7 @@ static void handle_query(struct server *s, struct group_state *gs, struct server
     const uint64_t bytes = store_disk_size(shard_store(gs->shard));
     const uint64_t margin_bytes = s->config.limits.wal_segment_bytes / SEGMENT_MARGIN_DIVISOR +
                                   bytes / MARGIN_DIVISOR;
-    if (bytes + margin_bytes > follower->bytes &&
-        !MUTATED(s->config.mutant == MUTANT_rebuild_unshrunk))
+    if (bytes + margin_bytes > follower->bytes && !IS_MUTANT(s->config.mutant, rebuild_unshrunk))
         return;
     integrity_send(s, from, gs->group,
                    &(struct integrity_message){.kind = INTEGRITY_REBUILD,

@@ -8,7 +8,9 @@
 #include "base/mutation.h"
 #include "controller/controller.h"
 #include "controller/propagation.h"
+#include "route/request/task.h"
 #include "script/cache.h"
+#include "shard/shard.h"
 
 struct function_change {
     struct task task;
@@ -24,7 +26,7 @@ static bool function_change_step(struct server *s, struct task *t)
      * client that receives "already exists" will go on to call the library, possibly on
      * another server. */
     if (t->deadline.ns == 0) t->deadline.ns = s->now.ns + server_request_timeout_ns(s);
-    if (MUTATED(s->config.mutant == MUTANT_function_unheard)) return task_reply_with_last_result(t);
+    if (IS_MUTANT(s->config.mutant, function_unheard)) return task_reply_with_last_result(t);
     if (reconcile_meta_applied_index(s).v < t->last_result.meta_index.v ||
         !propagation_is_done(s, &c->propagation))
         return false;

@@ -2,7 +2,7 @@
 /* Sends and receives the holdings of a shard's members. See holdings.h. */
 #include "controller/holdings.h"
 
-#include "shard/multi/site_holdings.h"
+#include "shard/multi/replication/site_holdings.h"
 #include "shard/term_history.h"
 
 /* Size limit for the frame that refuses a removed server. The connection closes right after that
@@ -86,7 +86,8 @@ static bool may_lose_writes(const struct server *s, const struct meta_shard *sha
 
     if (shard->group.v == META_GROUP) return false;
     return shard->epoch > 0 || k == NULL ||
-           BY_MODE(policy_column(&k->policy), k->policy.mode == MODE_PRIMARY, true, false);
+           BY_MODE(policy_column(&k->policy), policy_replies_before_commit(&k->policy), true,
+                   false);
 }
 
 /* If the output has no space for all shards, the removed server gets the data of other shards when

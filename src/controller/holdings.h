@@ -3,7 +3,7 @@
  * rollback/ lists only the others.
  *
  * A member's "holdings" are its term history (shard/term_history.h), or in MODE multi its
- * version vectors (shard/multi/site_holdings.h). A server of the cluster asks for them with
+ * version vectors (shard/multi/replication/site_holdings.h). A server of the cluster asks for them with
  * a STATUS message. A server that was removed from the cluster can send no message, so the
  * frame that refuses its connection contains the holdings.
  *

@@ -7,7 +7,7 @@
 #include "context/event_log.h"
 #include "controller/survivors.h"
 #include "meta/withdrawal.h"
-#include "shard/corruption.h"
+#include "shard/replica/corruption.h"
 #include "store/corruption.h"
 
 enum { QUERY_INTERVAL_MS = 200, REPLY_TIMEOUT_MS = 3000, REPLY_TIMEOUT_ROUND_TRIPS = 8 };

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Checks the replicas of a shard, and repairs those whose data is wrong.
  *
- * A replica needs repair if a record fails its checksum (shard/corruption.h), or if its
+ * A replica needs repair if a record fails its checksum (shard/replica/corruption.h), or if its
  * digest differs from that of the majority (digest_comparison.c). Such a replica sends QUERY to the
  * shard's other replicas several times per second. The request announces the sender's
  * state, and the STATUS reply returns the receiver's. A replica that has not recently
@@ -23,7 +23,7 @@
 #pragma once
 
 #include "controller/controller.h"
-#include "shard/repair.h"
+#include "shard/replica/repair.h"
 
 /* Another replica's last announcement of a problem. */
 struct integrity_peer_state {

@@ -2,6 +2,7 @@
 /* Forwards a new server's join request to the meta leader, and returns the decision to
  * that server. */
 #include "controller/controller.h"
+#include "route/request/request.h"
 
 static void on_join_decision(struct server *s, struct request *r, const struct forward_reply *reply,
                              enum error_code outcome)

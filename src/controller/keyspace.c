@@ -24,7 +24,7 @@
 #include "meta/record.h"
 #include "meta/reshard_change.h"
 #include "meta/survival.h"
-#include "route/authorize.h"
+#include "route/request/authorize.h"
 
 enum {
     /* A KEYSPACE command waits for its change to complete for this many times the request

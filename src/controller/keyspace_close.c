@@ -12,7 +12,7 @@
  * (site) accepts writes, so each site closes and reports separately. */
 #include "controller/controller.h"
 #include "feed/feed.h"
-#include "shard/time/commit_clock.h"
+#include "shard/commit_clock.h"
 #include "shard/txn/txn.h"
 
 enum {
@@ -417,7 +417,7 @@ bool controller_shard_can_commit(const struct server *s, const struct policy *po
     const uint32_t members = shard->n_voters + (has_single_voter ? shard->n_learners : 0u);
 
     if (voters <= shard->n_voters / 2u) return false;
-    if (policy->mode != MODE_PRIMARY || policy->ack == ACK_ASYNC) return true;
+    if (!policy_replies_before_commit(policy) || policy->ack == ACK_ASYNC) return true;
     return policy->ack == ACK_ALL ? n_alive == members : n_alive > policy->ack;
 }
 

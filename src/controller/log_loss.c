@@ -1,9 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Handles the lost log entries of a MODE multi or paxos replica that no other replica may have. See
- * shard/relog/relog.h and shard/multi/recovery/site_loss.h. */
+ * shard/replica/relog.h and shard/multi/replication/site_loss.h. */
 #include "controller/controller.h"
-#include "shard/multi/recovery/site_loss.h"
-#include "shard/relog/relog.h"
+#include "replication/raft/raft.h"
+#include "route/request/task.h"
+#include "shard/multi/replication/site_loss.h"
+#include "shard/replica/relog.h"
 
 enum { ACCEPT_WAIT_MS = 20000 };
 

@@ -11,6 +11,8 @@
 #include "meta/region_option.h"
 #include "meta/reshard.h"
 #include "peer/clock_sync.h"
+#include "route/backpressure/disk_health.h"
+#include "route/outage.h"
 
 enum {
     CAUGHT_UP_ENTRIES = 1000,
@@ -140,7 +142,7 @@ static bool has_entry_of_leader_epoch(const struct follower_check *c, struct log
     const struct shard *shard = c->gs->shard;
 
     return term_epoch(raft_term_at(shard_raft(shard), match)) == term_epoch(shard_term(shard)) ||
-           MUTATED(c->server->config.mutant == MUTANT_promoted_before_epoch);
+           IS_MUTANT(c->server->config.mutant, promoted_before_epoch);
 }
 
 /* The match index of a follower that is being probed may predate a restart with a corrupt log. */
@@ -284,7 +286,7 @@ static bool is_ready_to_lead(const struct server *s, const struct group_state *g
     const struct peer *p = peer_find(s, id);
     struct follower_check c = {s, gs};
 
-    if (disk_state_of(s, id) != DISK_OK && !MUTATED(s->config.mutant == MUTANT_failed_disk_regains))
+    if (disk_state_of(s, id) != DISK_OK && !IS_MUTANT(s->config.mutant, failed_disk_regains))
         return false;
     return p != NULL && p->send_conn != NULL && !clock_sync_is_skewed(s, id) &&
            !departure_is_announced(s, id) &&
@@ -302,7 +304,7 @@ static struct server_id find_leader_in_earlier_region(const struct server *s,
 {
     struct server_id found = {0};
 
-    if (policy == NULL || MUTATED(s->config.mutant == MUTANT_region_leads_anywhere)) return found;
+    if (policy == NULL || IS_MUTANT(s->config.mutant, region_leads_anywhere)) return found;
     uint32_t best = regions_find_row(policy, meta_server_region(&s->meta, s->identity.server));
     for (uint32_t i = 0; i < info->config.n_voters && best > 0; i++) {
         const struct server_id id = info->config.voters[i];

@@ -26,7 +26,6 @@ core_sources += files(
     'preview/preview.c',
     'promotion.c',
     'propagation.c',
-    'mutant_settings.c',
     'reconcile.c',
     'repair.c',
     'reshard/cleanup.c',

@@ -16,7 +16,7 @@
 #include "meta/users.h"
 #include "meta/withdrawal.h"
 #include "peer/probe.h"
-#include "shard/time/commit_clock.h"
+#include "shard/commit_clock.h"
 
 /* ---- planning ---- */
 
@@ -24,7 +24,7 @@ static uint32_t feature_level_of(void *ctx, struct server_id id)
 {
     const struct server *s = ctx;
     const uint32_t level = peer_feature_level(s, id);
-    if (MUTATED(s->config.mutant == MUTANT_absent_is_upgraded) && level == 0)
+    if (IS_MUTANT(s->config.mutant, absent_is_upgraded) && level == 0)
         return s->config.feature_level;
     return level;
 }
@@ -47,7 +47,7 @@ static void create_cluster_metadata(struct server *s, struct meta_change *change
     if (s->config.feature_level >= META_FEATURE_REGIONS)
         set_meta_text(&self.region, s->config.region);
     const struct probes *list = probes_get(s);
-    const bool forms = list != NULL && !MUTATED(s->config.mutant == MUTANT_init_serves_early);
+    const bool forms = list != NULL && !IS_MUTANT(s->config.mutant, init_serves_early);
     meta_create_cluster(change, s->identity.cluster, s->config.feature_level, forms ? list->n : 0,
                         &self, s->config.limits.evict_policy);
     if (s->config.initial_users.len > 0)
@@ -94,7 +94,7 @@ static uint64_t member_absence_ns(const struct server *s, struct bytes name)
 {
     const struct meta_server *member = meta_server_by_name(&s->meta, name);
 
-    if (MUTATED(s->config.mutant == MUTANT_replace_without_delay)) return UINT64_MAX;
+    if (IS_MUTANT(s->config.mutant, replace_without_delay)) return UINT64_MAX;
     if (member == NULL || s->controller->meta_leader_since.ns == 0) return 0;
     return absence_duration_ns(s, member->id);
 }
@@ -115,8 +115,8 @@ static void evaluate_join(struct server *s, const struct meta_command *command,
         .zone = command->zone,
         .region = command->region,
         .incarnation = command->incarnation,
-        .bug_same_id = MUTATED(s->config.mutant == MUTANT_same_id) ||
-                       MUTATED(s->config.mutant == MUTANT_replace_same_id),
+        .bug_same_id = IS_MUTANT(s->config.mutant, same_id) ||
+                       IS_MUTANT(s->config.mutant, replace_same_id),
         .replace_lost = command->kind == META_COMMAND_REJOIN || command->force != 0,
         .absent_ns = member_absence_ns(s, command->name),
     };
@@ -145,7 +145,7 @@ static void evaluate_client_command(struct server *s, const struct bytes *args, 
         meta_eval_backup_command(registrations_latest(s), args, n_args, s->wall, change, reply);
     else if (bytes_equal_nocase(args[0], "mirror") && n_args == 3)
         meta_claim_mirror(&s->meta, &callbacks, args[2],
-                          MUTATED(s->config.mutant == MUTANT_mirror_replica_kept), change, reply);
+                          IS_MUTANT(s->config.mutant, mirror_replica_kept), change, reply);
     else if (bytes_equal_nocase(args[0], "acl"))
         meta_eval_acl_command(&s->meta, buf_bytes(&s->users->committed), s->config.password.len > 0,
                               args, n_args, change, reply);
@@ -163,7 +163,7 @@ void meta_leader_evaluate_request(struct server *s, struct server_id from, const
         reply_error(reply, "ERR cannot decode the meta command from another server");
         return;
     }
-    if (command.time_ms > 0 && !MUTATED(s->config.mutant == MUTANT_time_unreported))
+    if (command.time_ms > 0 && !IS_MUTANT(s->config.mutant, time_unreported))
         shard_order_after(server_group_state_find(s, (struct group_id){META_GROUP})->shard,
                           command.time_ms);
     switch (command.kind) {
@@ -200,7 +200,7 @@ void meta_leader_evaluate_request(struct server *s, struct server_id from, const
         break;
     case META_COMMAND_WITHDRAW:
         (void)meta_withdraw_replica(&s->meta, command.group, command.server, command.version,
-                                    MUTATED(s->config.mutant == MUTANT_partner_waits), change);
+                                    IS_MUTANT(s->config.mutant, partner_waits), change);
         break;
     case META_COMMAND_READMIT:
         (void)meta_readmit_replica(&s->meta, command.group, command.server, command.version,

@@ -77,7 +77,7 @@ void paxos_change_apply_members(struct server *s, struct group_state *gs,
     struct paxos_change *change = &gs->controller->paxos_change;
 
     if (s->meta.cluster.feature_level < META_FEATURE_DEPARTURE ||
-        MUTATED(s->config.mutant == MUTANT_paxos_change_unpaused) ||
+        IS_MUTANT(s->config.mutant, paxos_change_unpaused) ||
         !shard_pause_writes(gs->shard, meta_shard_member_list_version(record),
                             count_old_voters(record) > 0)) {
         install_member_list(s, gs, record);
@@ -114,7 +114,8 @@ bool paxos_change_handle_paused(struct server *s, const struct peer_message *mes
 
     if (!get_u64(&in, &epoch) || !get_u8(&in, &wants_reply)) return false;
     if (record == NULL || meta_shard_member_list_version(record) < epoch) return true;
-    if (gs != NULL && gs->shard != NULL && shard_is_acceptor(gs->shard)) {
+    if (gs != NULL && gs->shard != NULL &&
+        shard_has_capability(gs->shard, CAPABILITY_JOINT_MEMBER_LISTS)) {
         struct paxos_change *change = &gs->controller->paxos_change;
         if (gs->controller->retire_phase == RETIRE_NONE) paxos_change_apply_members(s, gs, record);
         for (uint32_t i = 0; i < record->n_voters + count_old_voters(record); i++)

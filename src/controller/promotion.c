@@ -4,8 +4,8 @@
 
 #include "data/mirror_cursor.h"
 #include "meta/reshard_change.h"
+#include "route/request/cutover.h"
 #include "route/request/request_wait.h"
-#include "route/reshard/cutover.h"
 #include "wire/report.h"
 
 /* A command that the meta leader will refuse must not stop the mirror. */

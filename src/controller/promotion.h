@@ -8,7 +8,7 @@
  * new snapshot that begins between the check and the promotion is not noticed. */
 #pragma once
 
-#include "route/task.h"
+#include "route/request/task.h"
 
 struct promotion_check {
     /* The KEYSPACE ALTER that waits for the check, or NULL if no check is running. */

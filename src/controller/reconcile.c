@@ -10,7 +10,6 @@
 #include "base/mutation.h"
 #include "controller/controller.h"
 #include "controller/disk_failover.h"
-#include "controller/mutant_settings.h"
 #include "controller/reshard/control.h"
 #include "controller/retention/former_replica.h"
 #include "controller/retention/registrations.h"
@@ -23,10 +22,12 @@
 #include "meta/record.h"
 #include "meta/users.h"
 #include "peer/clock_sync.h"
-#include "route/reshard/reroute.h"
-#include "shard/corruption.h"
+#include "replication/raft/raft.h"
+#include "route/lifecycle/departure.h"
+#include "route/request/reroute.h"
 #include "shard/evict/limit.h"
-#include "store/disk/engine_copy.h"
+#include "shard/replica/corruption.h"
+#include "store/salvage/engine_copy.h"
 
 enum {
     PLAN_INTERVAL_MS = 200,
@@ -243,7 +244,7 @@ struct shard_config reconcile_shard_config(struct server *s, struct group_id gro
                 .boot_id = s->config.boot_id,
             },
     };
-    mutant_settings_apply(&c, s->config.mutant);
+    c.mutant = c.raft.mutant = c.causal.mutant = c.paxos.mutant = s->config.mutant;
     return c;
 }
 
@@ -292,7 +293,7 @@ static void create_replica(struct server *s, struct group_id group, const struct
     const bool was_removed = retire_restore_from_tombstone(s, gs);
     /* A shard elects a leader and accepts writes before the metadata lists it as started. */
     const bool may_be_forgotten = !was_removed && s->controller->may_have_forgotten_replicas &&
-                                  !MUTATED(s->config.mutant == MUTANT_lost_voter_starts_again);
+                                  !IS_MUTANT(s->config.mutant, lost_voter_starts_again);
     const bool is_initial = !was_removed && !may_be_forgotten && is_initial_voter(s, target);
     const bool is_site = target != NULL && meta_shard_is_leaderless(&s->meta, target);
     /* If the storage engine's data was lost, this server may have forgotten the last Raft vote of a
@@ -306,8 +307,8 @@ static void create_replica(struct server *s, struct group_id group, const struct
                         is_initial && (is_site || target->founder.v == s->identity.server.v));
     }
     /* An empty acceptor would count in quorums, although it may have lost promises and writes. */
-    if (may_be_forgotten && shard_is_acceptor(gs->shard) &&
-        !MUTATED(s->config.mutant == MUTANT_lost_acceptor_counts))
+    if (may_be_forgotten && shard_has_capability(gs->shard, CAPABILITY_QUORUM_WRITES) &&
+        !IS_MUTANT(s->config.mutant, lost_acceptor_counts))
         shard_mark_needs_repair(gs->shard);
     gs->controller->retention = (struct replica_retention){.since_ms = is_initial ? 1 : 0};
     shard_start(gs->shard, s->now);
@@ -386,7 +387,7 @@ static void reconcile_shard(struct server *s, const struct meta_shard *target)
     if (is_placed_on_this_server(s, target) || is_awaited_as_leaving(s, target))
         create_replica(s, target->group, target);
     const bool needs_state = target->n_withdrawn > 0 ||
-                             MUTATED(s->config.mutant == MUTANT_state_for_foreign_shards);
+                             IS_MUTANT(s->config.mutant, state_for_foreign_shards);
     struct group_state *gs = needs_state ? server_group_state_ensure(s, target->group)
                                          : server_group_state_find(s, target->group);
     if (gs == NULL) return;
@@ -593,10 +594,10 @@ static bool should_delay_server_removal(void *ctx, struct server_id id)
 struct meta_observer reconcile_meta_callbacks(struct server *s)
 {
     const struct meta_region_bugs bugs = {
-        .uses_unlisted_regions = MUTATED(s->config.mutant == MUTANT_region_spills),
-        .all_vote = MUTATED(s->config.mutant == MUTANT_region_all_vote),
-        .ignores_region_spread = MUTATED(s->config.mutant == MUTANT_region_unspread),
-        .keeps_old_home = MUTATED(s->config.mutant == MUTANT_region_home_kept),
+        .uses_unlisted_regions = IS_MUTANT(s->config.mutant, region_spills),
+        .all_vote = IS_MUTANT(s->config.mutant, region_all_vote),
+        .ignores_region_spread = IS_MUTANT(s->config.mutant, region_unspread),
+        .keeps_old_home = IS_MUTANT(s->config.mutant, region_home_kept),
     };
 
     return (struct meta_observer){
@@ -607,7 +608,7 @@ struct meta_observer reconcile_meta_callbacks(struct server *s)
         .bugs = bugs,
         .delays_removal = should_delay_server_removal,
         .has_registered_job = registration_find_oldest(registrations_latest(s)) != NULL &&
-                              !MUTATED(s->config.mutant == MUTANT_dropped_log_deleted),
+                              !IS_MUTANT(s->config.mutant, dropped_log_deleted),
     };
 }
 

@@ -14,8 +14,8 @@
 #include "controller/survivors.h"
 #include "meta/withdrawal.h"
 #include "route/outage.h"
-#include "shard/multi/recovery/site_recovery.h"
-#include "shard/multi/recovery/site_unsent.h"
+#include "shard/multi/replication/site_recovery.h"
+#include "shard/multi/replication/site_unsent.h"
 #include "store/orphan_pages.h"
 
 enum {
@@ -32,7 +32,7 @@ static int integrity_severity(enum integrity_state state)
     return state <= INTEGRITY_DISPUTED ? 0 : state == INTEGRITY_CORRUPT ? 1 : 2;
 }
 
-/* Returns whether server `id` has departed (route/departure.h), but keeps its replica of the
+/* Returns whether server `id` has departed (route/lifecycle/departure.h), but keeps its replica of the
  * meta shard until the remaining replicas are healthy (survivors.h). */
 static bool is_awaiting_removal(const struct server *s, const struct group_state *gs,
                                 struct server_id id)
@@ -101,7 +101,7 @@ static bool transfer_to_healthier_replica(struct server *s, struct group_state *
     const struct raft_members *m = &info->config;
     struct integrity_tracker *tracker = gs->controller->integrity;
 
-    if (MUTATED(s->config.mutant == MUTANT_corrupt_leader_stays)) return false;
+    if (IS_MUTANT(s->config.mutant, corrupt_leader_stays)) return false;
     const struct server_id voter = find_successor(s, gs, state, m->voters, m->n_voters);
     const struct server_id learner = find_successor(s, gs, state, m->learners, m->n_learners);
     if (voter.v == 0 && learner.v == 0) return false;
@@ -184,8 +184,7 @@ static bool can_replica_take_over(struct server *s, struct group_state *gs, stru
 {
     struct causal_peer_status site;
 
-    if (MUTATED(s->config.mutant == MUTANT_withdrawal_unverified))
-        return outage_may_send_request(s, id);
+    if (IS_MUTANT(s->config.mutant, withdrawal_unverified)) return outage_may_send_request(s, id);
     if (usable_peer_state(s, gs, id) != INTEGRITY_HEALTHY) return false;
     if (shard_has_capability(gs->shard, CAPABILITY_QUORUM_READS)) return true;
     /* This corrupt replica cannot send some writes that no other replica has. Withdrawing it from
@@ -216,7 +215,7 @@ static bool choose_repair_source(struct server *s, struct group_state *gs,
                                  const struct meta_shard *record)
 {
     struct integrity_tracker *tracker = gs->controller->integrity;
-    const struct server_id partner = MUTATED(s->config.mutant == MUTANT_partner_ignored)
+    const struct server_id partner = IS_MUTANT(s->config.mutant, partner_ignored)
                                          ? (struct server_id){0}
                                          : meta_withdrawal_partner(&s->meta, record,
                                                                    s->identity.server);
@@ -311,7 +310,7 @@ static bool repair_leaderless_replica(struct server *s, struct group_state *gs)
     if (tracker->repair_source.v != 0) gs->route->leader_hint = tracker->repair_source;
     if (!meta_is_replica_withdrawn(record, s->identity.server) || is_site_joining(s, gs)) {
         if (!has_quorum || !tracker->probe.has_ended) return has_quorum;
-        if (MUTATED(s->config.mutant == MUTANT_acceptor_wiped))
+        if (IS_MUTANT(s->config.mutant, acceptor_wiped))
             retire_replica(s, gs);
         else if (is_site_joining(s, gs))
             restart_site_join(s, gs);

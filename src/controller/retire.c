@@ -41,12 +41,13 @@
 #include "meta/reshard.h"
 #include "peer/idle_heartbeat.h"
 #include "replication/raft/detached_log.h"
-#include "shard/corruption.h"
-#include "shard/multi/recovery/site_loss.h"
-#include "shard/multi/recovery/site_recovery.h"
-#include "shard/multi/site_holdings.h"
-#include "shard/multi/site_replicated.h"
-#include "shard/repair.h"
+#include "route/request/request.h"
+#include "shard/multi/replication/site_holdings.h"
+#include "shard/multi/replication/site_loss.h"
+#include "shard/multi/replication/site_recovery.h"
+#include "shard/multi/replication/site_replicated.h"
+#include "shard/replica/corruption.h"
+#include "shard/replica/repair.h"
 #include "shard/reshard/reshard.h"
 
 enum { STATUS_QUERY_MEMBERSHIP = 1, STATUS_NOT_MEMBER };
@@ -300,7 +301,7 @@ static bool site_awaits_holdings(const struct server *s, struct group_state *gs)
 {
     return (s->removed || shard_may_have_unreplicated(gs->shard)) &&
            shard_awaits_site_holdings(gs->shard) &&
-           !MUTATED(s->config.mutant == MUTANT_site_rollback_unasked);
+           !IS_MUTANT(s->config.mutant, site_rollback_unasked);
 }
 
 /* How a replication mode finds the writes that the removal of a replica may lose. */

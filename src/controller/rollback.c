@@ -42,10 +42,10 @@
 #include "data/string/chunks.h"
 #include "data/type.h"
 #include "meta/reshard.h"
-#include "shard/multi/recovery/site_recovery.h"
-#include "shard/multi/site_holdings.h"
-#include "shard/multi/site_replicated.h"
-#include "shard/repair.h"
+#include "shard/multi/replication/site_holdings.h"
+#include "shard/multi/replication/site_recovery.h"
+#include "shard/multi/replication/site_replicated.h"
+#include "shard/replica/repair.h"
 
 static void append_json_string_field(struct buf *out, const char *name, struct bytes text)
 {
@@ -387,7 +387,7 @@ void rollback_save_entries_after(struct server *s, struct group_state *gs, struc
 
 void rollback_save_replaced(struct server *s, struct group_state *gs, struct log_comparison c)
 {
-    if (MUTATED(s->config.mutant == MUTANT_rollback_uncompared))
+    if (IS_MUTANT(s->config.mutant, rollback_uncompared))
         c = (struct log_comparison){.lost_from = {1}};
     rollback_save_entries_after(s, gs, shard_raft_status(gs->shard).commit, c);
 }

@@ -3,6 +3,7 @@
 #include "controller/settled_reports.h"
 
 #include "controller/controller.h"
+#include "shard/shard.h"
 
 enum { PAUSE_US_PER_SERVER = 400 };
 

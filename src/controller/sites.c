@@ -22,12 +22,13 @@
 #include "controller/integrity.h"
 #include "controller/retention/former_replica.h"
 #include "replication/multi/causal.h"
+#include "route/backpressure/disk_health.h"
 #include "route/outage.h"
 #include "route/route.h"
-#include "shard/durable_commit.h"
-#include "shard/multi/site_mirror.h"
-#include "shard/multi/site_rejoin.h"
-#include "shard/repair.h"
+#include "shard/multi/replication/site_mirror.h"
+#include "shard/multi/replication/site_rejoin.h"
+#include "shard/replica/durable_commit.h"
+#include "shard/replica/repair.h"
 
 static_assert(2 * META_REPLICAS_MAX <= CAUSAL_SITES_MAX,
               "a site list must hold all servers of a shard's record");
@@ -121,7 +122,7 @@ static bool is_paxos_change_complete(struct server *s, struct group_state *gs,
     /* A change of MIRROR keeps the members, but needs the sweep too (acceptor_mirror.c). */
     const bool may_fence = record->version > 0 &&
                            s->meta.cluster.feature_level >= META_FEATURE_FULL_FEED &&
-                           !MUTATED(s->config.mutant == MUTANT_paxos_fence_unswept);
+                           !IS_MUTANT(s->config.mutant, paxos_fence_unswept);
     if (record->n_old == 0 && !may_fence) return true;
     if (gs->controller->paxos_change.epoch != 0) return false;
     for (uint8_t i = 0; i < record->n_voters && sweeper.v == 0; i++) {
@@ -157,7 +158,7 @@ static bool is_mirror_in_sync(struct server *s, struct group_state *gs,
     for (uint8_t i = 0; i < record->n_voters; i++)
         if (!is_leaving_and_unreachable(s, record->voters[i])) ids[n++] = record->voters[i];
     return site_mirror_is_in_sync_with(gs->shard, ids, n) ||
-           MUTATED(s->config.mutant == MUTANT_mirror_change_unsynced);
+           IS_MUTANT(s->config.mutant, mirror_change_unsynced);
 }
 
 /* Returns whether a leaving replica need not send its writes. A mirror's import replica has all
@@ -280,8 +281,7 @@ static bool is_site_obsolete(const struct server *s, const struct group_state *g
 {
     const uint32_t join_version = meta_shard_join_version(record, s->identity.server);
 
-    if (join_version == 0 || MUTATED(s->config.mutant == MUTANT_obsolete_site_returns))
-        return false;
+    if (join_version == 0 || IS_MUTANT(s->config.mutant, obsolete_site_returns)) return false;
     const struct raft_info info = shard_raft_status(gs->shard);
     return info.config.n_voters > 0 && info.config.version < join_version;
 }
@@ -319,7 +319,6 @@ void sites_continue_change(struct server *s, struct group_state *gs)
 bool sites_is_change_complete(struct server *s, struct group_state *gs,
                               const struct meta_shard *record)
 {
-    if (MUTATED(s->config.mutant == MUTANT_withdrawal_undrained) && record->n_withdrawn > 0)
-        return true;
+    if (IS_MUTANT(s->config.mutant, withdrawal_undrained) && record->n_withdrawn > 0) return true;
     return site_mode(gs)->is_change_complete(s, gs, record);
 }

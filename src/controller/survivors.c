@@ -289,8 +289,7 @@ static void withdraw_corrupt_survivor(struct server *s, struct group_state *gs,
 bool survivors_are_verified(struct server *s, struct group_state *gs,
                             const struct meta_shard *record)
 {
-    if (!must_verify_survivors(s, gs, record) ||
-        MUTATED(s->config.mutant == MUTANT_survivor_unverified))
+    if (!must_verify_survivors(s, gs, record) || IS_MUTANT(s->config.mutant, survivor_unverified))
         return true;
     struct survivor_verification *v = get_verification(s, gs, record);
     if (v->has_ended) return true;

@@ -6,7 +6,8 @@
 #include "controller/controller.h"
 #include "controller/meta_position.h"
 #include "meta/users.h"
-#include "shard/durable_commit.h"
+#include "replication/raft/raft.h"
+#include "shard/replica/durable_commit.h"
 
 /* A starting server waits at most this long for the changes that it has missed. Without a
  * quorum, the server then continues with the users that it has. */
@@ -45,7 +46,7 @@ static void enforce_users_if_saved(struct server *s, struct group_state *meta)
 
     if (u->saving.len == 0) return;
     if (!is_users_record_saved(s, meta) && s->store_errno == 0 &&
-        !MUTATED(s->config.mutant == MUTANT_users_unsaved))
+        !IS_MUTANT(s->config.mutant, users_unsaved))
         return;
     if (!users_enforce(s, buf_bytes(&u->saving))) {
         reconcile_exit_on_newer_meta(s);
@@ -114,7 +115,7 @@ static bool have_users_caught_up(struct server *s)
 
 static bool are_users_known(struct server *s, const struct shard *meta)
 {
-    if (MUTATED(s->config.mutant == MUTANT_users_unknown)) return s->meta.has_cluster;
+    if (IS_MUTANT(s->config.mutant, users_unknown)) return s->meta.has_cluster;
     return meta_server(&s->meta, s->identity.server) != NULL && have_users_caught_up(s) &&
            s->users->enforced_index.v >= shard_raft_status(meta).commit.v;
 }

@@ -6,8 +6,8 @@
 
 #include "context/event_log.h"
 #include "controller/reshard/move_check.h"
-#include "route/stats/cross_slot.h"
-#include "route/task.h"
+#include "route/cross_slot.h"
+#include "route/request/task.h"
 #include "shard/txn/lock_move.h"
 #include "wire/status_record.h"
 

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* A renewal is a version that repeats the value which its replica saw, under a new dot. A
  * concurrent delete has not seen that dot, so the value survives the delete. Renewals need feature
- * level 6, and only JSON documents have them (shard/multi/json/site_json_saves.c).
+ * level 6, and only JSON documents have them (shard/multi/site_json_saves.c).
  *
  * A renewal is no write of a client, and must not compete with one. So the versions of a register
  * have ranks, and only the highest rank counts:

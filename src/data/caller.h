@@ -4,7 +4,7 @@
  * The client's server checks each command and its key arguments before the command goes to a shard.
  * Some commands also use keys that are not among their arguments: scripts, SORT with BY or GET, and
  * commands that list keys. These commands check the caller's permissions during their evaluation.
- * src/route/authorize.c implements the callbacks. */
+ * src/route/request/authorize.c implements the callbacks. */
 #pragma once
 
 #include "data/command.h"

@@ -88,7 +88,7 @@ enum system_kind {
      * executed again (src/shard/txn/dedup.c). */
     SYSTEM_DEDUP = 1,
     /* A key prefix that the shard refuses to serve, because the keys with that prefix are
-     * moving to another keyspace (src/shard/closed_prefix.c). */
+     * moving to another keyspace (src/shard/replica/closed_prefix.c). */
     SYSTEM_CLOSED_PREFIX = 2,
     /* The shard's state in a cross-shard transaction (src/shard/txn/txn.h). */
     SYSTEM_TXN = 3,
@@ -111,7 +111,7 @@ enum system_kind {
      * (src/shard/reshard/former_log.h). */
     SYSTEM_FORMER_LOG = 12,
     /* Names a MODE multi string whose value has changed by a partial expiry. The same log entry
-     * creates and deletes the item (src/shard/multi/site.c). */
+     * creates and deletes the item (src/shard/multi/replication/site.c). */
     SYSTEM_REREAD = 13,
     /* A part of a record of `sennit mirror` (src/shard/mirror/mirror_record.h). */
     SYSTEM_MIRROR_RECORD = 14,
@@ -234,13 +234,6 @@ struct multi_master_view {
     bool (*merge_documents)(void *ctx, struct bytes key, struct buf *text, struct json_value *out);
 };
 
-/* Deliberate bugs that the simulator enables to test its checkers (context/mutant.def).
- * All are false in a real server. */
-struct data_mutants {
-    bool stream_revives, stream_sleeps, chunks_half_cut, copy_unordered, member_not_removed;
-    bool script_stays, script_undone, script_halves, refusal_ignored;
-};
-
 struct view {
     void *ctx;
     const struct multi_master_view *multi_master; /* NULL unless the shard is in MODE multi. */
@@ -332,5 +325,5 @@ struct view {
     uint32_t old_feature_level;
     uint64_t string_bytes_max; /* The setting proto-max-bulk-len. 0 stands for VALUE_MAX. */
     struct mem *scratch;       /* A temporary allocator. Required if `allows_batches` is set. */
-    struct data_mutants mutants;
+    const char *mutant;        /* See base/mutation.h. */
 };

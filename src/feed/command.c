@@ -4,7 +4,7 @@
 #include "base/text.h"
 #include "feed/read.h"
 #include "meta/former_shard.h"
-#include "route/authorize.h"
+#include "route/request/authorize.h"
 
 /* In MODE multi, a feed entry's id contains a version vector and can therefore be long. */
 enum { ID_BYTES_MAX = 256 << 10 };

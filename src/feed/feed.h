@@ -4,6 +4,7 @@
 #pragma once
 
 #include "meta/feed/feed_name.h"
+#include "route/blocking/blocked.h"
 #include "route/route.h"
 
 /* Marks the feed's calls of wal_read(), so that their results are passed back to the feed. */

@@ -2,6 +2,8 @@
 /* Parses and formats ids. See id.h. */
 #include "feed/id.h"
 
+#include "replication/raft/raft.h"
+
 static bool read_number(struct cursor *in, uint64_t *out)
 {
     const uint8_t *start = in->at;

@@ -3,7 +3,7 @@
 #include "feed/id.h"
 #include "feed/job.h"
 #include "feed/reshard.h"
-#include "shard/feed_source.h"
+#include "shard/replica/feed_source.h"
 
 static void put_text_field(struct feed_job *job, const char *name, struct bytes value)
 {

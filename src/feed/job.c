@@ -11,9 +11,10 @@
 #include "feed/reshard.h"
 #include "meta/former_shard.h"
 #include "meta/withdrawal.h"
-#include "route/authorize.h"
-#include "shard/corruption.h"
-#include "shard/feed_source.h"
+#include "replication/raft/raft.h"
+#include "route/request/authorize.h"
+#include "shard/replica/corruption.h"
+#include "shard/replica/feed_source.h"
 #include "shard/reshard/reshard.h"
 #include "wal/wal_time.h"
 
@@ -188,7 +189,7 @@ static bool is_leaving_witness(const struct server *s, const struct feed_job *jo
     const struct server_id self = s->identity.server;
 
     return job->gs != NULL && job->gs->shard != NULL && !job->gs->is_being_deleted &&
-           record != NULL && shard_is_acceptor(job->gs->shard) &&
+           record != NULL && shard_has_capability(job->gs->shard, CAPABILITY_JOINT_MEMBER_LISTS) &&
            !meta_shard_has_member(record, self) && meta_shard_may_have_replica(record, self) &&
            !meta_is_replica_withdrawn(record, self) && !shard_is_corrupt(job->gs->shard);
 }

@@ -10,7 +10,7 @@
 #include "base/text.h"
 #include "data/feed/encoder.h"
 #include "feed/state.h"
-#include "shard/time/entry_time.h"
+#include "shard/txn/entry_time.h"
 
 /* Size limit of a feed reply. A reply with a single entry may exceed it. */
 enum { FEED_REPLY_BYTES = 1 << 20 };

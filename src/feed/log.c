@@ -9,9 +9,9 @@
 #include "feed/reshard.h"
 #include "feed/snapshot.h"
 #include "feed/transaction.h"
-#include "shard/feed_source.h"
 #include "shard/log_reader.h"
 #include "shard/quiet_entries.h"
+#include "shard/replica/feed_source.h"
 #include "shard/reshard/reshard.h"
 #include "shard/term_history.h"
 
@@ -68,8 +68,7 @@ void feed_log_on_wal_read(struct feed_job *job, const struct wal_read_result *do
 /* Returns the last log entry that readers may receive. */
 static struct log_index last_deliverable(const struct server *s, const struct feed_job *job)
 {
-    if (MUTATED(s->config.mutant == MUTANT_feed_before_commit))
-        return shard_raft_status(job->shard).last;
+    if (IS_MUTANT(s->config.mutant, feed_before_commit)) return shard_raft_status(job->shard).last;
     return shard_applied_index(job->shard);
 }
 
@@ -101,14 +100,14 @@ static void begin_entry(struct server *s, struct feed_job *job)
     if (job->group.v == META_GROUP)
         t->payload = catalog_translate_entry(s, job, t->payload, &t->catalog);
     else if (feed_job_form(job) == FEED_FULL && reshard_entry_is_cleanup(t->payload) &&
-             !MUTATED(s->config.mutant == MUTANT_feed_shows_cleanup))
+             !IS_MUTANT(s->config.mutant, feed_shows_cleanup))
         t->payload = BYTES_OF("");
     else if (t->payload.len > SMALL_BYTES)
         retain_payload(s, job);
     const bool may_resolve = t->time.prepared_index.v != 0 || t->time.time_ms == 0;
     feed_transaction_begin(&t->transaction, may_resolve ? t->payload : BYTES_OF(""));
     feed_job_begin_encoder(job, &t->encoder, &t->changes);
-    feed_encoder_add(&t->encoder, MUTATED(s->config.mutant == MUTANT_feed_shows_prepared)
+    feed_encoder_add(&t->encoder, IS_MUTANT(s->config.mutant, feed_shows_prepared)
                                       ? txn_bug_prepared_effects(t->payload)
                                       : t->payload);
 }
@@ -163,7 +162,7 @@ static void put_entry(struct server *s, struct feed_job *job)
     feed_transaction_add_fields(&t->transaction, job->group, &fields);
     feed_fields_add_number(&fields, "prepared", shown.prepared_ms, numbers[1]);
     feed_fields_add_number(&fields, "prepared-index", (int64_t)shown.prepared_index.v, numbers[2]);
-    if (MUTATED(s->config.mutant == MUTANT_feed_hides_adoption)) t->catalog.adopted.len = 0;
+    if (IS_MUTANT(s->config.mutant, feed_hides_adoption)) t->catalog.adopted.len = 0;
     if (job->group.v == META_GROUP) catalog_add_fields(s, job, &t->catalog, &fields);
     const struct bytes changes = buf_bytes(&t->changes);
     struct block *block = changes.len >= BLOCK_BYTES_MIN ? block_from_buf(&t->changes) : NULL;
@@ -303,7 +302,7 @@ static bool skip_dropped_entries(struct server *s, struct feed_job *job, struct 
     if (LIKELY(end.v == cursor.index.v)) return false;
     const struct log_index start = shard_log_start(job->shard, s->wal);
     const struct log_index final = shard_reshard_final_index(job->shard);
-    if (MUTATED(s->config.mutant == MUTANT_feed_skips_dropped_changes)) end = start;
+    if (IS_MUTANT(s->config.mutant, feed_skips_dropped_changes)) end = start;
     if (cursor.index.v >= start.v || end.v < start.v || (final.v != 0 && final.v <= start.v))
         return false;
     feed_job_put_empty(job, feed_id_format(feed_id_at(job->shard, start), id), NULL);
@@ -316,8 +315,7 @@ static enum feed_step read_after_cursor(struct server *s, struct feed_job *job,
     const struct log_index applied = last_deliverable(s, job);
     const struct term term = feed_id_at(job->shard, cursor.index).term;
     const bool term_matches = term.v == cursor.term.v ||
-                              (term.v != 0 &&
-                               MUTATED(s->config.mutant == MUTANT_feed_ignores_term));
+                              (term.v != 0 && IS_MUTANT(s->config.mutant, feed_ignores_term));
     const bool is_valid = cursor.index.v <= applied.v && term_matches;
 
     if (skip_dropped_entries(s, job, cursor)) return FEED_STEP_DONE;

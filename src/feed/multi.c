@@ -3,8 +3,8 @@
 #include "feed/multi.h"
 
 #include "base/mutation.h"
-#include "shard/multi/site_completeness.h"
-#include "shard/multi/site_feed.h"
+#include "shard/multi/replication/site_completeness.h"
+#include "shard/multi/replication/site_feed.h"
 
 /* Building an entry costs at least this part of the iteration's budget, because an entry
  * without changes may have searched much of the log. */
@@ -81,7 +81,7 @@ static enum feed_step send_when_durable(struct server *s, struct feed_job *job)
     if (entry->begins_snapshot) feed_fields_add(&fields, "snapshot", BYTES_OF("begin"));
     if (entry->ends_snapshot) feed_fields_add(&fields, "snapshot", BYTES_OF("end"));
     if (entry->is_current && !is_former) feed_fields_add(&fields, "current", BYTES_OF("1"));
-    if (time_ms != 0 && !MUTATED(s->config.mutant == MUTANT_feed_ignores_peers))
+    if (time_ms != 0 && !IS_MUTANT(s->config.mutant, feed_ignores_peers))
         feed_fields_add(&fields, "complete", completeness_format(&completeness->writes, text));
     if (time_ms != 0 && completeness->is_isolated)
         feed_fields_add(&fields, "isolated", BYTES_OF("1"));
@@ -149,7 +149,7 @@ static enum site_feed_result read_next_entry(struct server *s, struct feed_job *
         .reports_idle = is_full && (is_dropping || feed_job_must_reply(s, job)) &&
                         !job->gs->withheld,
         .names_history = s->meta.cluster.feature_level >= META_FEATURE_COMPLETENESS &&
-                         !MUTATED(s->config.mutant == MUTANT_sole_site_reuses_writer),
+                         !IS_MUTANT(s->config.mutant, sole_site_reuses_writer),
         .filter = job->filter,
         .first_slot = job->meta_shard->slot_first,
         .last_slot = job->meta_shard->slot_last,

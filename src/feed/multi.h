@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Serves XREAD and XINFO STREAM in MODE multi from the local replica. The replica builds each
- * entry (shard/multi/site_feed.h). This file waits until the entry can be built and until its
+ * entry (shard/multi/replication/site_feed.h). This file waits until the entry can be built and until its
  * data is on disk. */
 #pragma once
 

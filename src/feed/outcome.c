@@ -3,7 +3,7 @@
 #include "data/eval.h"
 #include "feed/job.h"
 #include "meta/former_shard.h"
-#include "shard/repair.h"
+#include "shard/replica/repair.h"
 
 void feed_fields_add_number(struct feed_entry_fields *fields, const char *name, int64_t value,
                             char text[I64_TEXT_MAX])

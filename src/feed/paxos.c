@@ -4,8 +4,8 @@
 
 #include "base/mutation.h"
 #include "route/outage.h"
-#include "shard/feed_source.h"
 #include "shard/paxos/feed_entry.h"
+#include "shard/replica/feed_source.h"
 
 enum {
     /* This replica may miss a write, so a waiting job asks the other replicas this often. */
@@ -161,7 +161,7 @@ static enum paxos_feed_result begin_entry(struct server *s, struct feed_job *job
 {
     const struct paxos_feed_request request = {
         .id = is_info(job) ? BYTES_OF("$") : job->query.id,
-        .bug_ignores_term = MUTATED(s->config.mutant == MUTANT_witness_ignores_term),
+        .bug_ignores_term = IS_MUTANT(s->config.mutant, witness_ignores_term),
         .wants_edits = feed_job_form(job) == FEED_JSON,
         .wants_request_ids = feed_job_form(job) == FEED_FULL};
 

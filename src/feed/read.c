@@ -7,9 +7,10 @@
 #include "feed/job.h"
 #include "feed/reshard.h"
 #include "meta/former_shard.h"
-#include "route/authorize.h"
-#include "route/nearby.h"
 #include "route/outage.h"
+#include "route/request/authorize.h"
+#include "route/request/nearby.h"
+#include "route/request/task.h"
 #include "wal/wal_time.h"
 
 enum {

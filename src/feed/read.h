@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* A read is a client's XREAD or XINFO STREAM on feed streams, on the client's server. It is a
- * task (route/task.h) that sends one query at a time to a replica, where a job (job.h) executes
+ * task (route/request/task.h) that sends one query at a time to a replica, where a job (job.h) executes
  * it. Queries change nothing, so a read repeats them freely after a failure. */
 #pragma once
 

@@ -56,7 +56,7 @@ static bool resolve_start_cursor(struct server *s, struct feed_job *job, struct 
                                                             : feed_job_fail(job, ERROR_FEED_LOST);
         return false;
     }
-    if (MUTATED(s->config.mutant == MUTANT_feed_destination_late) &&
+    if (IS_MUTANT(s->config.mutant, feed_destination_late) &&
         start.v < shard_applied_index(job->shard).v)
         start.v++;
     *cursor = feed_id_at(job->shard, start);
@@ -126,8 +126,7 @@ static void put_destination(struct buf *out, const struct server *s, const struc
     const char *id = c->destination_mode != 0 ? "0" : FEED_START_ID;
     struct reshard_origin origin;
 
-    if (c->destination_mode != 0 && MUTATED(s->config.mutant == MUTANT_feed_omits_snapshot))
-        id = "$";
+    if (c->destination_mode != 0 && IS_MUTANT(s->config.mutant, feed_omits_snapshot)) id = "$";
     check(meta_reshard_find_origin(&s->meta, name->group, &origin));
     feed_put_stream_object(out, name, id, i * SLOTS / n, (i + 1) * SLOTS / n - 1, origin.sources);
     if (c->destination_mode == 0) return;

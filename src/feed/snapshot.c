@@ -5,11 +5,11 @@
 #include "base/minmax.h"
 #include "base/mutation.h"
 #include "feed/reshard.h"
-#include "shard/feed_source.h"
-#include "shard/repair.h"
+#include "shard/replica/feed_source.h"
+#include "shard/replica/repair.h"
 #include "shard/reshard/reshard.h"
 #include "store/corruption.h"
-#include "store/disk/export.h"
+#include "store/readers/export.h"
 
 enum {
     CHUNK_BITS = 24,
@@ -184,7 +184,7 @@ static int64_t snapshot_time(const struct server *s, const struct feed_job *job)
 {
     const struct shard *meta = server_group_state_find(s, (struct group_id){META_GROUP})->shard;
 
-    if (MUTATED(s->config.mutant == MUTANT_time_snapshot_early)) return s->meta.commit_ms;
+    if (IS_MUTANT(s->config.mutant, time_snapshot_early)) return s->meta.commit_ms;
     return max_i64(shard_latest_write_ms(job->shard, s->wall),
                    shard_latest_write_ms(meta, s->wall));
 }
@@ -196,8 +196,7 @@ static struct log_index last_foreign_id_index(const struct server *s, const stru
 {
     const struct meta_keyspace *home = meta_keyspace_by_name(&s->meta, BYTES_OF("default"));
 
-    if (MUTATED(s->config.mutant == MUTANT_feed_shows_foreign_replies))
-        return (struct log_index){0};
+    if (IS_MUTANT(s->config.mutant, feed_shows_foreign_replies)) return (struct log_index){0};
     return job->meta_shard->keyspace == home->id ? (struct log_index){0}
                                                  : shard_reshard_last_record_index(job->shard);
 }
@@ -390,7 +389,7 @@ static void put_snapshot_end(struct server *s, struct feed_job *job, const struc
     feed_encoder_put_snapshot_end(&encoder, &changes);
     feed_encoder_end(&encoder, &changes);
     feed_fields_add(&fields, "snapshot", BYTES_OF("end"));
-    if (MUTATED(s->config.mutant == MUTANT_feed_tail_late) &&
+    if (IS_MUTANT(s->config.mutant, feed_tail_late) &&
         position.index.v < shard_applied_index(job->shard).v)
         position = feed_id_at(job->shard, (struct log_index){position.index.v + 1});
     feed_job_put_entry(job, feed_id_format(position, id), buf_bytes(&changes), NULL, &fields);

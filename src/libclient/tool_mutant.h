@@ -1,10 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The switch for the mutants of the tools (context/mutant.def). Only the simulator sets the switch,
- * and code reads it only through MUTATED(). */
+/* The switch for the mutants of the tools (sim/mutant.def). Only the simulator sets the switch,
+ * and code reads it only through IS_MUTANT(). */
 #pragma once
 
 #include "base/mutation.h"
-#include "context/mutant.h"
 
 /* The definition is weak, so that a test can link any subset of the tools' files. */
-__attribute__((weak)) enum mutant tool_mutant;
+__attribute__((weak)) const char *tool_mutant;

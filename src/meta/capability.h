@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* What each replication mode can do. Code outside a mode's folder asks for a capability, and
- * not for the name of the mode. A new mode adds a column, and every row must then fill it. */
+ * not for the name of the mode; tools/floors.py checks that. A new mode adds a column, and every row must then fill it. */
 #pragma once
 
 #include "meta/policy.h"
@@ -60,11 +60,18 @@ enum capability {
     CAPABILITY_VOTERS_IN_ALL_REGIONS = IN_MODES(0, 1, 1),
     /* The server may drop messages to a peer that is not reading, because the mode retries. */
     CAPABILITY_DROPPABLE_MESSAGES = IN_MODES(0, 0, 1),
+    /* There is no leader, but each write needs a majority of the replicas. */
+    CAPABILITY_QUORUM_WRITES = IN_MODES(0, 0, 1),
+    /* Only the voters have data. While they change, the metadata also lists the old voters, and a
+     * quorum needs a majority of both lists. */
+    CAPABILITY_JOINT_MEMBER_LISTS = IN_MODES(0, 0, 1),
+    /* A collection may be a stream, and may have any number of elements. */
+    CAPABILITY_LARGE_COLLECTIONS = IN_MODES(1, 1, 0),
 };
 
-static inline enum mode_column policy_column(const struct policy *p)
+static inline enum mode_column policy_mode_column(enum policy_mode mode)
 {
-    switch (p->mode) {
+    switch (mode) {
     case MODE_MULTI: return COLUMN_MULTI;
     case MODE_PAXOS: return COLUMN_PAXOS;
     case MODE_PRIMARY:
@@ -74,8 +81,37 @@ static inline enum mode_column policy_column(const struct policy *p)
     return COLUMN_LOG;
 }
 
+static inline enum mode_column policy_column(const struct policy *p)
+{
+    return policy_mode_column(p->mode);
+}
+
+static inline bool policy_mode_has(enum policy_mode mode, enum capability capability)
+{
+    return (policy_mode_column(mode) & (unsigned)capability) != 0;
+}
+
 /* Returns whether the mode of a keyspace has the capability. */
 static inline bool policy_has_capability(const struct policy *p, enum capability capability)
 {
-    return (policy_column(p) & (unsigned)capability) != 0;
+    return policy_mode_has(p->mode, capability);
+}
+
+/* ---- the differences between MODE raft and MODE primary ---- */
+
+/* Returns whether the option ACK decides when a client gets its reply, and not the commit. */
+static inline bool policy_replies_before_commit(const struct policy *p)
+{
+    return p->mode == MODE_PRIMARY;
+}
+
+/* Returns whether the leader is its group's only voter, so that no replica is ever elected. */
+static inline bool policy_has_single_voter(const struct policy *p)
+{
+    return p->mode == MODE_PRIMARY && p->failover == FAILOVER_MANUAL;
+}
+
+static inline bool policy_supports_locks(const struct policy *p)
+{
+    return p->mode == MODE_RAFT;
 }

@@ -83,9 +83,10 @@ static const char *missing_feature_error(const struct meta *m, const struct poli
 
     if (m->cluster.feature_level < BY_MODE(mode, 0u, META_FEATURE_MULTI, META_FEATURE_PAXOS))
         return BY_MODE(mode, NULL, MODE_UNAVAILABLE("multi"), MODE_UNAVAILABLE("paxos"));
-    if (p->mirror && mode != COLUMN_LOG && m->cluster.feature_level < META_FEATURE_FULL_FEED)
+    if (p->mirror && !policy_has_capability(p, CAPABILITY_LEADER) &&
+        m->cluster.feature_level < META_FEATURE_FULL_FEED)
         return policy_options[OPTION_MIRROR].feature_error;
-    if (policy_has_memory_options(p) && mode != COLUMN_LOG &&
+    if (policy_has_memory_options(p) && !policy_has_capability(p, CAPABILITY_LEADER) &&
         m->cluster.feature_level < META_FEATURE_MULTI_EVICT)
         return policy_options[OPTION_EVICT].feature_error;
     /* If several options are unavailable, report the one with the lowest level. */

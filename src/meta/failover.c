@@ -89,7 +89,7 @@ static uint32_t min_copies_per_write(const struct policy *policy, const struct m
     const uint32_t members = (uint32_t)s->n_voters + s->n_learners;
     const uint32_t majority = s->n_voters / 2u + 1;
 
-    if (policy->mode != MODE_PRIMARY) return majority;
+    if (!policy_replies_before_commit(policy)) return majority;
     if (policy->failover == FAILOVER_MANUAL)
         return policy->ack == ACK_ALL ? members : policy->ack + 1u;
     return policy->ack == ACK_ALL || policy->ack >= majority ? majority : policy->ack + 1u;
@@ -250,7 +250,7 @@ void meta_move_home_region(const struct meta *m, const struct meta_observer *obs
     const struct meta_keyspace *old = meta_keyspace(m, keyspace);
 
     if (old == NULL || old->state != KEYSPACE_ACTIVE ||
-        (old->policy.mode != MODE_RAFT && old->policy.mode != MODE_PRIMARY)) {
+        !policy_has_capability(&old->policy, CAPABILITY_LEADER)) {
         reply_error(reply, "ERR the keyspace is being created or dropped; nothing was changed");
         return;
     }
@@ -286,7 +286,7 @@ bool meta_move_single_voter(const struct meta *m, uint32_t keyspace, struct serv
     const struct meta_keyspace *k = meta_keyspace(m, keyspace);
     const struct meta_shard *s;
 
-    if (k == NULL || k->policy.mode != MODE_PRIMARY || k->policy.failover != FAILOVER_MANUAL ||
+    if (k == NULL || !policy_has_single_voter(&k->policy) ||
         meta_has_unstarted_shard(m, keyspace) || !is_member_of_all_shards(m, keyspace, to))
         return false;
     for (uint32_t i = 0; (s = meta_keyspace_shard_at(m, keyspace, i)) != NULL; i++) {

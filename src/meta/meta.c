@@ -629,8 +629,3 @@ enum mode_column meta_shard_column(const struct meta *m, const struct meta_shard
 
     return k == NULL ? COLUMN_LOG : policy_column(&k->policy);
 }
-
-bool meta_shard_is_paxos(const struct meta *m, const struct meta_shard *s)
-{
-    return meta_shard_column(m, s) == COLUMN_PAXOS;
-}

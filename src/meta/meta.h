@@ -40,7 +40,7 @@
 #include "meta/capability.h"
 #include "meta/policy.h"
 #include "meta/reshard_record.h"
-#include "replication/raft/raft.h"
+#include "replication/raft/config.h"
 #include "resp/reply.h"
 
 enum {
@@ -81,7 +81,7 @@ enum {
     META_FEATURE_MONITOR = 4,
     META_FEATURE_THROTTLE = 4, /* Servers report that they are short of memory. */
     /* Feature level for reporting the state of a server's disk
-     * (route/backpressure/disk_state.h). */
+     * (route/backpressure/disk_health.h). */
     META_FEATURE_DISK_STATE = 5,
     /* Feature level for two additions to MODE multi: rules that combine concurrent values
      * (crdt/rule.h), and keeping recently expired data, because another replica may have
@@ -101,14 +101,14 @@ enum {
      * transactions (shard/txn/txn.h), and for TXSIZE, TXFILTER and TXRESULT. */
     META_FEATURE_TXN_RESERVATIONS = 4,
     /* Feature level for forwarded requests that limit the size of their reply, and for
-     * the status FORWARD_DEFERRED (route/backpressure/reply_flow.h). */
+     * the status FORWARD_DEFERRED (route/request/reply_flow.h). */
     META_FEATURE_REPLY_LIMIT = 4,
     META_FEATURE_WINDOW = 4, /* The WINDOW message: flow control in MODE multi. */
     /* Feature level for PROBE frames, forming clusters and --replace-lost. */
     META_FEATURE_BOOTSTRAP = 4,
     /* Proofs of the cluster secret are bound to their connection (peer/proof.h). */
     META_FEATURE_BOUND_PROOF = 4,
-    META_FEATURE_NEARBY = 4,   /* Requests for a nearby replica (route/nearby.h). */
+    META_FEATURE_NEARBY = 4,   /* Requests for a nearby replica (route/request/nearby.h). */
     META_FEATURE_PING = 4,     /* Pings carry their send time (peer/ping.c). */
     META_FEATURE_CATCH_UP = 4, /* Differential snapshots (shard/catch_up). */
     /* Feature level for additions to the peer protocol for slow links: marks, compressed frames,
@@ -125,9 +125,9 @@ enum {
     META_FEATURE_TLS_FAILURES = 5,   /* The message TLS_FAILURES. */
     META_FEATURE_POSTPONEMENT = 5,   /* The meta commands POSTPONE and RESUME. */
     /* Feature level for a replica's report of why the removal of a server must wait
-     * (shard/repair.h). */
+     * (shard/replica/repair.h). */
     META_FEATURE_SURVIVORS = 5,
-    /* Feature level for timestamps in log entries (shard/time/entry_time.h). */
+    /* Feature level for timestamps in log entries (shard/txn/entry_time.h). */
     META_FEATURE_ENTRY_TIME = 4,
     /* Feature level for commit times and closed times (docs/internals/recovery.md). */
     META_FEATURE_COMMIT_TIME = 5,
@@ -185,7 +185,7 @@ enum {
     META_FEATURE_LIFETIMES = 6,      /* One TTL for a MODE multi key (crdt/lifetime.h). */
     /* The size estimate before a resharding, and the cause RESHARD_FAILURE_OVER_LIMIT. */
     META_FEATURE_ADMISSION = 6,
-    META_FEATURE_RANDOMKEY_SCAN = 6, /* A shard may reply 0 to RANDOMKEY (route/fanout.c). */
+    META_FEATURE_RANDOMKEY_SCAN = 6, /* A shard may reply 0 to RANDOMKEY (route/fanout/fanout.c). */
     META_FEATURE_WAITER_RESYNC = 6,  /* A MODE paxos replica resyncs the slots of its waiters. */
     /* Generations and saved copies of JSON documents (data/multi/crdt_json.h), and DOCUMENTS. */
     META_FEATURE_JSON_GENERATIONS = 6,
@@ -397,7 +397,7 @@ struct meta {
     struct meta_keyspace former;
     struct meta_cutover *cutovers; /* The history of reshardings, oldest first. */
     uint32_t n_cutovers;
-    int64_t commit_ms; /* The commit time of the last change (shard/time/commit_clock.h), or 0. */
+    int64_t commit_ms; /* The commit time of the last change (shard/commit_clock.h), or 0. */
     /* Incremented by every change. Routing caches compare this value. */
     uint64_t version;
     /* The value of `version` at the last change to any metadata record except a shard's
@@ -503,9 +503,6 @@ static inline bool meta_shard_is_leaderless(const struct meta *m, const struct m
 {
     return !meta_shard_has_capability(m, s, CAPABILITY_LEADER);
 }
-/* Returns whether the shard is MODE paxos, in which a majority of the replicas must agree
- * on each write and read. */
-bool meta_shard_is_paxos(const struct meta *m, const struct meta_shard *s);
 /* Returns whether the shard's Raft group is not yet known to have started. Each initial
  * voter creates the group independently and must create the same state: empty, with the
  * voters and quorum rules of this record. The voters and rules therefore must not change

@@ -5,6 +5,7 @@
 #include "base/minmax.h"
 #include "base/mutation.h"
 #include "data/error_code.h"
+#include "meta/capability.h"
 #include "meta/record.h"
 #include "meta/withdrawal.h"
 
@@ -39,7 +40,7 @@ static void claim_shard(const struct meta *m, const struct meta_observer *observ
                         bool bug_keeps_replica, struct meta_shard *s)
 {
     s->version++;
-    if (meta_shard_is_paxos(m, s)) {
+    if (meta_shard_has_capability(m, s, CAPABILITY_JOINT_MEMBER_LISTS)) {
         s->settled = false;
         return;
     }
@@ -88,7 +89,10 @@ uint64_t meta_usable_import_token(const struct meta *m, const struct meta_keyspa
     uint64_t token = 0;
 
     for (uint32_t i = 0; (s = meta_keyspace_shard_at(m, k->id, i)) != NULL; i++) {
-        if (meta_shard_is_paxos(m, s) ? !s->settled : s->import_replica.v == 0) return 0;
+        if (meta_shard_has_capability(m, s, CAPABILITY_JOINT_MEMBER_LISTS)
+                ? !s->settled
+                : s->import_replica.v == 0)
+            return 0;
         token = s->import_token;
     }
     return token;

@@ -7,7 +7,7 @@
  *
  *    MODE paxos   The claim starts a new epoch of the member list, and is complete after the sweep
  *                 (shard/paxos/acceptor_mirror.c).
- *    MODE multi   One replica executes all writes (shard/multi/site_mirror.h). The fence holds in a
+ *    MODE multi   One replica executes all writes (shard/multi/replication/site_mirror.h). The fence holds in a
  *                 shard once a write with the new token has succeeded there, even an empty one.
  *
  * In MODE multi, a claim also *excludes* an unreachable replica without which the shard cannot

@@ -4,6 +4,7 @@
 #include "meta/placement.h"
 
 #include "base/check.h"
+#include "meta/capability.h"
 #include "meta/placement_region.h"
 #include "meta/record.h"
 
@@ -229,9 +230,9 @@ struct placement_options placement_options_for_policy(const struct policy *polic
         .replicas = policy->replicas,
         .learners = policy->learners,
         .regions = policy->n_regions > 0 ? policy : NULL,
-        .single_voter = policy->mode == MODE_PRIMARY && policy->failover == FAILOVER_MANUAL,
+        .single_voter = policy_has_single_voter(policy),
         .is_multi = policy_has_capability(policy, CAPABILITY_MERGES_WRITES),
-        .is_paxos = policy->mode == MODE_PAXOS,
+        .is_paxos = policy_has_capability(policy, CAPABILITY_JOINT_MEMBER_LISTS),
     };
 }
 
@@ -523,7 +524,7 @@ bool placement_is_complete(const struct placement *p, const struct placement_opt
 }
 
 /* Returns whether one live replica is known to have all writes of a MODE multi shard. That holds
- * only in a mirror (shard/multi/site_mirror.h). Elsewhere, a lost replica may accept writes. */
+ * only in a mirror (shard/multi/replication/site_mirror.h). Elsewhere, a lost replica may accept writes. */
 static bool has_live_import_replica(struct placement *p, const struct meta_shard *s)
 {
     const struct placement_server *server = find_placement_server(p, s->import_replica);

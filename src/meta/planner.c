@@ -355,7 +355,7 @@ struct raft_rules meta_raft_rules(const struct policy *policy, uint32_t n_voters
 {
     const bool memory = policy != NULL && policy->durability == DURABILITY_MEMORY;
 
-    if (policy == NULL || policy->mode != MODE_PRIMARY)
+    if (policy == NULL || !policy_replies_before_commit(policy))
         return (struct raft_rules){.skips_fsync = memory};
     struct raft_rules r = {
         .replies_before_commit = true,

@@ -10,8 +10,9 @@ bool meta_can_postpone_change(const struct meta *m, const struct meta_shard *s, 
         !meta_shard_has_capability(m, s, CAPABILITY_WITHDRAWAL))
         return false;
     if (s->settled || s->n_withdrawn > 0) return false;
-    return meta_shard_is_paxos(m, s) ? s->n_old == 1 && s->old[0].v == id.v
-                                     : s->n_old == 0 && meta_shard_has_member(s, id);
+    return meta_shard_has_capability(m, s, CAPABILITY_JOINT_MEMBER_LISTS)
+               ? s->n_old == 1 && s->old[0].v == id.v
+               : s->n_old == 0 && meta_shard_has_member(s, id);
 }
 
 bool meta_postpone_membership_change(const struct meta *m, struct group_id group,

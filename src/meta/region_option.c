@@ -3,6 +3,7 @@
 #include "meta/region_option.h"
 
 #include "base/text.h"
+#include "meta/capability.h"
 #include "meta/record.h"
 
 static_assert((int)POLICY_REGION_NAME_MAX == (int)META_NAME_MAX, "meta_name_good()");
@@ -168,7 +169,7 @@ bool regions_parse(struct policy *p, struct bytes text, struct buf *error_text)
 
 static bool has_single_voter(const struct policy *p)
 {
-    return p->mode == MODE_PRIMARY && p->failover == FAILOVER_MANUAL;
+    return policy_has_single_voter(p);
 }
 
 bool regions_can_survive_zone(const struct policy *p)
@@ -192,7 +193,7 @@ static bool check_survives_region_loss(const struct policy *p, struct buf *error
 
     for (uint32_t i = 1; i < p->n_regions; i++)
         if (p->regions[i].count > largest->count) largest = &p->regions[i];
-    const bool counts_acks = p->mode == MODE_PRIMARY && p->ack != ACK_ASYNC;
+    const bool counts_acks = policy_replies_before_commit(p) && p->ack != ACK_ASYNC;
     if (has_single_voter(p))
         buf_putf(error_text, "BADPOLICY SURVIVE region requires FAILOVER auto");
     else if (total != 3 && total != 5)
@@ -220,7 +221,8 @@ bool regions_are_consistent(const struct policy *p, struct buf *error_text)
     const uint32_t total = total_replicas(p);
 
     if (p->n_regions == 0) return true;
-    if (p->mode == MODE_PAXOS && total != 1 && total != 3 && total != 5) {
+    if (policy_has_capability(p, CAPABILITY_JOINT_MEMBER_LISTS) && total != 1 && total != 3 &&
+        total != 5) {
         buf_putf(error_text,
                  "BADPOLICY MODE paxos has no learners and requires 1, 3 or 5 replicas, but "
                  "REGIONS has %u",

@@ -3,6 +3,7 @@
 #include "meta/reshard_change.h"
 
 #include "base/hash.h"
+#include "meta/capability.h"
 #include "meta/former_shard.h"
 #include "meta/keyspace_shards.h"
 #include "meta/placement_region.h"
@@ -50,7 +51,9 @@ struct server_id meta_reshard_find_awaited_replica(const struct meta *m,
             n_alive++;
         else
             awaited = source->voters[i];
-    if (meta_shard_is_paxos(m, source) && n_alive > source->n_voters / 2u) awaited.v = 0;
+    if (meta_shard_has_capability(m, source, CAPABILITY_QUORUM_WRITES) &&
+        n_alive > source->n_voters / 2u)
+        awaited.v = 0;
     return awaited;
 }
 
@@ -316,7 +319,7 @@ void meta_reshard_recover(const struct meta *m, struct meta_change *out)
 /* ---- the cutover ---- */
 
 /* Returns whether any shard that cutover `c` filled or replaced still exists. Sessions need an
- * ADOPT for as long as its keyspace exists (route/reshard/source_positions.h). */
+ * ADOPT for as long as its keyspace exists (route/request/source_positions.h). */
 static bool is_cutover_in_use(const struct meta *m, const struct meta_cutover *c)
 {
     if (c->kind == RESHARD_ADOPT && meta_keyspace(m, c->keyspace) != NULL) return true;
@@ -405,7 +408,7 @@ void meta_reshard_cut_over(const struct meta *m, const struct meta_observer *obs
         /* SWAPDB may have changed the keyspace's database number since the resharding began. */
         record.planned.policy.database = source->policy.database;
         move_sources_to_staging(m, out);
-    } else if (policy_column(&source->policy) == COLUMN_PAXOS) {
+    } else if (policy_has_capability(&source->policy, CAPABILITY_QUORUM_WRITES)) {
         start_new_epochs(m, out);
     }
     add_cutover_to_history(m, out);

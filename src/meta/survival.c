@@ -2,6 +2,7 @@
 /* The consequences of losing a region. See survival.h. */
 #include "meta/survival.h"
 
+#include "meta/capability.h"
 #include "meta/record.h"
 #include "meta/region_option.h"
 
@@ -83,7 +84,7 @@ static bool can_accept_writes_with(const struct policy *p, const struct meta_sha
                                                       : s->n_voters / 2u + 1;
 
     if (voters < electors) return false;
-    if (p->mode != MODE_PRIMARY || p->ack == ACK_ASYNC) return true;
+    if (!policy_replies_before_commit(p) || p->ack == ACK_ASYNC) return true;
     /* The learners count as followers only if the leader is the only voter. */
     const uint32_t followers = s->n_voters > 1 ? s->n_voters - 1u : s->n_learners;
     const uint32_t left = s->n_voters > 1 ? voters - 1 : learners;
@@ -101,8 +102,8 @@ static enum region_loss raft_loss_impact(const struct loss *l, const struct poli
     if (voters.newly_lost == 0 || s->preferred_leader.v == 0 ||
         count_survivors(l, s, &s->preferred_leader, 1).working > 0)
         return REGION_LOSS_NO_EFFECT;
-    return p->mode == MODE_PRIMARY && p->ack == ACK_ASYNC ? REGION_LOSS_RECENT_WRITES
-                                                          : REGION_LOSS_FAILOVER;
+    return policy_replies_before_commit(p) && p->ack == ACK_ASYNC ? REGION_LOSS_RECENT_WRITES
+                                                                  : REGION_LOSS_FAILOVER;
 }
 
 /* A MODE paxos learner has no data, so only the remaining voters count. */

@@ -2,6 +2,7 @@
 /* The rules for the warnings of administrative commands. See warnings.h. */
 #include "meta/warnings.h"
 
+#include "meta/capability.h"
 #include "meta/keyspace_command.h"
 #include "meta/option/option.h"
 #include "meta/placement.h"
@@ -90,7 +91,7 @@ void warnings_for_swapdb(const struct meta *m, const uint32_t databases[2], stru
 
 static bool can_lose_writes(const struct policy *p)
 {
-    return p->mode == MODE_PRIMARY && p->ack == ACK_ASYNC;
+    return policy_replies_before_commit(p) && p->ack == ACK_ASYNC;
 }
 
 /* Warns of default values that give the existing keys weaker guarantees. */
@@ -105,14 +106,16 @@ static void warn_about_weaker_defaults(const struct keyspace_transition *t,
                  "keyspace %s gets ACK async by default, so a failover can lose "
                  "acknowledged writes; add ACK to choose\n",
                  name);
-    if (after->mode == MODE_MULTI && before->mode != MODE_MULTI)
+    if (policy_has_capability(after, CAPABILITY_MERGES_WRITES) &&
+        !policy_has_capability(before, CAPABILITY_MERGES_WRITES))
         buf_putf(out,
                  "in MODE multi, keyspace %s acknowledges a write on one server, so reads can be "
                  "stale and concurrent writes are merged by CONFLICT %s\n"
                  "in MODE multi, INCR can return the same number on two servers, so a job queue "
                  "that takes its ids from INCR, such as BullMQ, loses jobs in keyspace %s\n",
                  name, policy_conflict_name(after->conflict), name);
-    else if (after->mode != MODE_MULTI && after->read == READ_ANY && !has_option(line, "read") &&
+    else if (!policy_has_capability(after, CAPABILITY_MERGES_WRITES) && after->read == READ_ANY &&
+             !has_option(line, "read") &&
              (before->read != READ_ANY ||
               (before->maxlag_ms > 0 && after->maxlag_ms == 0 && !has_option(line, "maxlag"))))
         buf_putf(out,
@@ -191,7 +194,7 @@ static uint32_t count_possible_followers(const struct meta *m, const struct poli
 static bool has_too_few_followers(const struct meta *m, const struct policy *p,
                                   struct server_id without)
 {
-    return p->mode == MODE_PRIMARY && p->ack != ACK_ALL &&
+    return policy_replies_before_commit(p) && p->ack != ACK_ALL &&
            p->ack > count_possible_followers(m, p, without);
 }
 
@@ -223,8 +226,8 @@ static void warn_about_leaving_server(const struct meta *m, struct bytes server,
 
 static bool disables_locks(const struct keyspace_transition *t)
 {
-    return t->before.mode == MODE_RAFT && t->kind != TRANSITION_CREATE &&
-           (t->kind == TRANSITION_DROP || t->after.mode != MODE_RAFT);
+    return policy_supports_locks(&t->before) && t->kind != TRANSITION_CREATE &&
+           (t->kind == TRANSITION_DROP || !policy_supports_locks(&t->after));
 }
 
 /* Returns whether the command puts existing keys under a new or lower MAXMEMORY limit without

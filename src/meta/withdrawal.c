@@ -60,7 +60,9 @@ struct server_id meta_withdrawal_partner(const struct meta *m, const struct meta
 {
     const struct server_id none = {0}, *ids = s->settled ? s->voters : s->old;
 
-    if (!meta_shard_is_paxos(m, s) || is_withdrawal_in_progress(s)) return none;
+    if (!meta_shard_has_capability(m, s, CAPABILITY_JOINT_MEMBER_LISTS) ||
+        is_withdrawal_in_progress(s))
+        return none;
     if ((s->settled ? s->n_voters : s->n_old) != 2) return none;
     return ids[0].v == id.v ? ids[1] : ids[1].v == id.v ? ids[0] : none;
 }
@@ -70,13 +72,17 @@ bool meta_server_will_have_data(const struct meta *m, const struct meta_shard *s
 {
     for (uint8_t i = 0; i < s->n_voters; i++)
         if (s->voters[i].v == id.v) return true;
-    return meta_shard_has_member(s, id) && !meta_shard_is_paxos(m, s);
+    return meta_shard_has_member(s, id) &&
+           !meta_shard_has_capability(m, s, CAPABILITY_JOINT_MEMBER_LISTS);
 }
 
 bool meta_is_shrinking_below_three(const struct meta *m, const struct meta_shard *s)
 {
     if (s->settled || s->n_withdrawn > 0) return false;
-    if (s->n_voters + (meta_shard_is_paxos(m, s) ? 0 : s->n_learners) > 2) return false;
+    if (s->n_voters +
+            (meta_shard_has_capability(m, s, CAPABILITY_JOINT_MEMBER_LISTS) ? 0 : s->n_learners) >
+        2)
+        return false;
     for (uint8_t i = 0; i < s->n_old; i++)
         if (!meta_server_will_have_data(m, s, s->old[i])) return true;
     return false;
@@ -89,7 +95,8 @@ static struct meta_shard with_change_cancelled(const struct meta *m, const struc
 {
     struct meta_shard before = *s;
 
-    if (meta_shard_is_paxos(m, s)) before.n_voters = before.n_learners = 0;
+    if (meta_shard_has_capability(m, s, CAPABILITY_JOINT_MEMBER_LISTS))
+        before.n_voters = before.n_learners = 0;
     for (uint8_t i = 0; i < s->n_old && before.n_voters < META_REPLICAS_MAX; i++)
         if (!meta_shard_has_member(&before, s->old[i])) add_voter_sorted(&before, s->old[i]);
     before.n_old = 0;
@@ -122,7 +129,7 @@ bool meta_withdraw_replica(const struct meta *m, struct group_id group, struct s
     if (partner.v != 0) {
         next.old[0] = partner;
         next.n_old = 1;
-    } else if (!meta_shard_is_paxos(m, current)) {
+    } else if (!meta_shard_has_capability(m, current, CAPABILITY_JOINT_MEMBER_LISTS)) {
         next.old[next.n_old++] = id;
     } else if (current->settled) {
         save_voters_as_old(&next);
@@ -147,7 +154,7 @@ bool meta_readmit_replica(const struct meta *m, struct group_id group, struct se
 
     if (current == NULL || current->version != version || !meta_is_replica_withdrawn(current, id))
         return false;
-    const bool has_acceptors = meta_shard_is_paxos(m, current);
+    const bool has_acceptors = meta_shard_has_capability(m, current, CAPABILITY_JOINT_MEMBER_LISTS);
     struct meta_shard next = *current;
     if (is_withdrawal_in_progress(current)) {
         while (next.n_withdrawn > 0)
@@ -170,7 +177,9 @@ bool meta_drop_lost_withdrawn(const struct meta *m, const struct meta_observer *
         const struct server_id id = s->withdrawn[i];
         const struct meta_server *server = meta_server(m, id);
         /* An excluded replica is intact, so the planner must not add its server again. */
-        if (server != NULL && s->import_token != 0 && !meta_shard_is_paxos(m, s)) continue;
+        if (server != NULL && s->import_token != 0 &&
+            !meta_shard_has_capability(m, s, CAPABILITY_JOINT_MEMBER_LISTS))
+            continue;
         if (server != NULL && server->state == SERVER_ACTIVE &&
             (observer == NULL || observer->health(observer->ctx, id) != HEALTH_LOST))
             continue;

@@ -10,6 +10,7 @@
 #include "data/rdb/key.h"
 #include "data/type.h"
 #include "libclient/report.h"
+#include "meta/capability.h"
 #include "migrate/apply/apply.h"
 #include "migrate/input.h"
 #include "migrate/rounded_keys.h"
@@ -74,7 +75,7 @@ static const char *unsupported_by_mode_reason(const struct rdb_record *r,
 {
     const enum obstacle obstacle = admission_key_obstacle(shape, mode);
 
-    if (mode == MODE_MULTI && r->has_field_ttls && has_old_servers)
+    if (policy_mode_has(mode, CAPABILITY_MERGES_WRITES) && r->has_field_ttls && has_old_servers)
         return "TTLs on hash fields need an upgrade of all servers";
     return obstacle != OBSTACLE_NONE ? obstacle_text(obstacle)->rule : NULL;
 }

@@ -17,6 +17,7 @@
  *    MOVED body: u32 server, blob address */
 #include "meta/record.h"
 #include "peer/peer_state.h"
+#include "shard/shard.h"
 
 enum { ANNOUNCE_INTERVAL_MS = 1000, CONFLICT_CHECKS_BEFORE_LOG = 5 };
 

@@ -14,6 +14,8 @@
  *    BACKLOG body: u32 group, repeated */
 #include "base/mutation.h"
 #include "peer/peer_state.h"
+#include "replication/raft/raft.h"
+#include "shard/shard.h"
 
 enum {
     CHECK_MS = 250,
@@ -34,7 +36,7 @@ static void postpone_timeouts(struct server *s, struct bytes groups)
 {
     const struct instant until = {s->now.ns + backlog_valid_ns(s)};
 
-    if (MUTATED(s->config.mutant == MUTANT_backlog_ignored)) return;
+    if (IS_MUTANT(s->config.mutant, backlog_ignored)) return;
     s->backlog_until = until;
     for (size_t at = 0; at < groups.len; at += sizeof(uint32_t)) {
         const struct group_id group = {load_u32le(groups.at + at)};

@@ -6,6 +6,7 @@
 #include "base/mutation.h"
 #include "peer/events.h"
 #include "peer/peer_state.h"
+#include "shard/shard.h"
 
 /* After a server was busy, request timeouts are extended by the busy time once more, because the
  * result of a long command must still be replicated. This constant is always added too. */
@@ -74,7 +75,7 @@ void server_was_busy(struct server *s, uint64_t ns)
     void *value;
 
     if (ns > s->config.limits.busy_timeout_ns) return;
-    if (MUTATED(s->config.mutant == MUTANT_busy_blames_peers)) return;
+    if (IS_MUTANT(s->config.mutant, busy_blames_peers)) return;
     for (uint64_t at = 0; (value = hmap_next_value(&s->peer->by_id, &at)) != NULL;)
         postpone_connection_timers(s, value, ns);
     postpone_group_timers(s, s->identity.server, ns, ns);
@@ -142,8 +143,8 @@ bool busy_on_notice(struct server *s, const struct peer_conn *c, struct bytes bo
     if (p->busy_since.ns == 0) p->busy_since = s->now;
     const uint64_t total_ns = s->now.ns - p->busy_since.ns;
     const bool is_too_long = total_ns >= s->config.limits.busy_timeout_ns &&
-                             !MUTATED(s->config.mutant == MUTANT_busy_forever);
-    if (is_too_long || MUTATED(s->config.mutant == MUTANT_busy_ignored)) return true;
+                             !IS_MUTANT(s->config.mutant, busy_forever);
+    if (is_too_long || IS_MUTANT(s->config.mutant, busy_ignored)) return true;
     postpone_peer_timers(s, p, total_ns);
     if (is_direct) apply_notice_to_tunnels(s, p->id, total_ns);
     return true;

@@ -17,6 +17,7 @@
 #include "peer/events.h"
 #include "peer/peer_state.h"
 #include "peer/tls_failure.h"
+#include "shard/shard.h"
 
 enum {
     DIAL_BACKOFF_MIN_MS = 50,

@@ -465,7 +465,7 @@ static bool is_from_recovered_member(const struct server *s, const struct peer_c
     return c->dialed && c->id.v != 0 && f->from.v == c->id.v &&
            f->cluster.v != s->identity.cluster.v &&
            /* This mutant is a deliberate bug that tests the simulator's checkers. */
-           !MUTATED(s->config.mutant == MUTANT_outcast_goes_on) &&
+           !IS_MUTANT(s->config.mutant, outcast_goes_on) &&
            (s->config.secret.len == 0 || c->refusal_is_proved);
 }
 

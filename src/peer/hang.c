@@ -5,6 +5,7 @@
 #include "base/minmax.h"
 #include "base/mutation.h"
 #include "peer/peer_state.h"
+#include "shard/shard.h"
 
 enum {
     /* A keepalive is overdue after this gap. The peer is then checked every OVERDUE_CHECK_MS, and
@@ -32,7 +33,7 @@ static struct instant last_input_at(const struct server *s, const struct peer *p
 /* Returns the time from `from` to `to`, without the part by which the current check is late. */
 static uint64_t time_on_schedule_ns(const struct server *s, struct instant from, struct instant to)
 {
-    const uint64_t end_ns = MUTATED(s->config.mutant == MUTANT_hang_counts_own_stall)
+    const uint64_t end_ns = IS_MUTANT(s->config.mutant, hang_counts_own_stall)
                                 ? to.ns
                                 : min_u64(to.ns, s->peer->hang.check_at.ns);
 
@@ -71,7 +72,7 @@ static uint64_t gap_limit_ns(const struct server *s, const struct peer *p)
 {
     uint64_t usual_ns = max_u64(KEEPALIVE_MS * NS_PER_MS, p->round_trip_ns);
 
-    if (!MUTATED(s->config.mutant == MUTANT_hang_limit_fixed))
+    if (!IS_MUTANT(s->config.mutant, hang_limit_fixed))
         usual_ns = max_u64(usual_ns, max_u64(p->hang.longest_gap_ns[0], p->hang.longest_gap_ns[1]));
     return max_u64(s->config.limits.hang_timeout_ns, GAP_FACTOR * usual_ns);
 }

@@ -28,6 +28,8 @@
 #include "base/hash.h"
 #include "base/mutation.h"
 #include "peer/peer_state.h"
+#include "replication/raft/raft.h"
+#include "shard/shard.h"
 
 enum { IDLE_MSG_BEAT = 1, IDLE_MSG_WAKE, IDLE_MSG_DENY, BEATS_PER_ELECTION = 4 };
 
@@ -264,7 +266,7 @@ bool idle_heartbeat_on_message(struct server *s, struct peer_conn *c, struct gro
 
 void idle_heartbeat_on_conn_replaced(struct server *s, struct peer_conn *c)
 {
-    if (!MUTATED(s->config.mutant == MUTANT_idle_on_old_connection)) wake_led_groups(s, c, true);
+    if (!IS_MUTANT(s->config.mutant, idle_on_old_connection)) wake_led_groups(s, c, true);
 }
 
 void idle_heartbeat_on_conn_lost(struct server *s, struct peer_conn *c)
@@ -304,7 +306,7 @@ void idle_heartbeat_check_timeouts(struct server *s)
         if (set_is_empty(&c->idle_groups_in) ||
             !has_heartbeat_timed_out(s, c, c->heartbeat_matched_at))
             continue;
-        if (MUTATED(s->config.mutant == MUTANT_missed_beat_ignored)) {
+        if (IS_MUTANT(s->config.mutant, missed_beat_ignored)) {
             c->heartbeat_matched_at = s->now;
             continue;
         }

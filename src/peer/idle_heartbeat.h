@@ -6,6 +6,7 @@
 
 #include "context/context.h"
 
+struct raft_msg;
 struct peer_conn;
 struct idle_group_set;
 

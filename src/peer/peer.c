@@ -3,6 +3,7 @@
  * describes the module. */
 #include "meta/record.h"
 #include "peer/peer_state.h"
+#include "replication/raft/entry.h"
 
 struct peer *peer_find(const struct server *s, struct server_id id)
 {

@@ -95,7 +95,7 @@ struct peer { /* Another server of the cluster. */
     struct buf tls_report;
     struct instant tls_report_at;
 
-    struct peer_departure { /* See route/departure.h. */
+    struct peer_departure { /* See route/lifecycle/departure.h. */
         /* The incarnation of the peer that has announced its departure, and when that announcement
          * expires. */
         struct incarnation incarnation;

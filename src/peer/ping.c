@@ -44,7 +44,7 @@ static void add_rtt_sample(struct server *s, const struct peer_conn *c, struct i
     if (!is_send_conn(s, c)) return;
     const uint64_t ns = s->now.ns - sent.ns;
     peer_find(s, c->id)->round_trip_ns = ns;
-    if (!MUTATED(s->config.mutant == MUTANT_rtt_ignored))
+    if (!IS_MUTANT(s->config.mutant, rtt_ignored))
         rtt_add_sample(&s->rtts, c->id, c->tunnel.relay.v, ns);
 }
 

@@ -291,8 +291,8 @@ void server_set_cluster_secrets(struct server *s, struct bytes first, struct byt
     check(first.len > 0 && s->config.secret.len > 0);
     s->config.secret = first;
     s->config.secret_second = second;
-    if (!MUTATED(s->config.mutant == MUTANT_removed_secret_trusted)) close_untrusted_conns(s);
-    if (first_changed && !MUTATED(s->config.mutant == MUTANT_proof_not_renewed)) renew_proofs(s);
+    if (!IS_MUTANT(s->config.mutant, removed_secret_trusted)) close_untrusted_conns(s);
+    if (first_changed && !IS_MUTANT(s->config.mutant, proof_not_renewed)) renew_proofs(s);
 }
 
 uint32_t peers_count_using_second_secret(const struct server *s)

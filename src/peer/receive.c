@@ -4,6 +4,8 @@
 #include "peer/events.h"
 #include "peer/peer_state.h"
 #include "peer/tls_failure.h"
+#include "replication/raft/raft.h"
+#include "shard/shard.h"
 #include "wire/tls_hello.h"
 
 /* Maximum size of a message that is reassembled from pieces. A request can hold two

@@ -329,7 +329,7 @@ void relay_on_iteration(struct server *s)
         if (why != NULL) peer_conn_close(s, c, why);
     }
     if (s->meta.cluster.feature_level < META_FEATURE_RELAY) return;
-    if (s->config.without_relay || MUTATED(s->config.mutant == MUTANT_link_not_relayed)) return;
+    if (s->config.without_relay || IS_MUTANT(s->config.mutant, link_not_relayed)) return;
     for (uint32_t i = 0; i < s->meta.n_servers; i++) {
         struct peer *p = peer_find(s, s->meta.servers[i]->id);
         if (p != NULL) open_tunnel_if_unreachable(s, p);

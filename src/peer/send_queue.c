@@ -118,7 +118,7 @@ static uint64_t replication_space(const void *ctx, struct group_id group, struct
     const struct server *s = ctx;
     const struct peer *p = peer_find(s, to);
 
-    if (p == NULL || p->send_conn == NULL || MUTATED(s->config.mutant == MUTANT_no_backpressure))
+    if (p == NULL || p->send_conn == NULL || IS_MUTANT(s->config.mutant, no_backpressure))
         return UINT64_MAX;
     if (send_queues_have_messages(&p->send_conn->queues))
         return send_queue_has_messages(&p->send_conn->queues, group, MESSAGE_RAFT) ? 0 : 1;
@@ -195,7 +195,7 @@ static bool can_bypass_queue(const struct server *s, const struct peer *p,
 {
     const bool others_wait = send_queues_have_messages(&p->send_conn->queues);
 
-    if (MUTATED(s->config.mutant == MUTANT_no_turns) && others_wait) return false;
+    if (IS_MUTANT(s->config.mutant, no_turns) && others_wait) return false;
     if (q != NULL && q->messages.first != NULL) return false;
     if (len <= SMALL_BYTES && p->batch.len <= transmit_small_space(s, p->send_conn)) return true;
     return !others_wait && p->batch.len <= transmit_bulk_space(s, p->send_conn);
@@ -338,8 +338,7 @@ bool send_queues_serve(struct server *s, struct peer_conn *c)
 
     if (!send_queues_have_messages(queues)) return false;
     while (transmit_bulk_space(s, c) > 0 || transmit_is_starved(s, c, queues->last_progress_at)) {
-        const bool is_large_next = queues->is_large_next ||
-                                   MUTATED(s->config.mutant == MUTANT_no_turns);
+        const bool is_large_next = queues->is_large_next || IS_MUTANT(s->config.mutant, no_turns);
         if (!(is_large_next && large_is_ready(queues)) && serve_next_queue(s, c)) {
             queues->is_large_next = true;
         } else if (large_is_ready(queues)) {

@@ -79,7 +79,7 @@ static uint64_t limit_space(const struct server *s, const struct peer_conn *c, u
     const uint64_t written = c->transmit.iteration_bytes;
     const uint64_t used = c->out.len > written ? c->out.len : written;
 
-    if (MUTATED(s->config.mutant == MUTANT_no_backpressure)) return UINT64_MAX;
+    if (IS_MUTANT(s->config.mutant, no_backpressure)) return UINT64_MAX;
     if (used >= output_max) return 0;
     return space < output_max - used ? space : output_max - used;
 }

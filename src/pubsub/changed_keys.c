@@ -105,8 +105,7 @@ void changed_keys_sweep(struct server *s)
             peer_last_contact(s, id).ns < o->changed_keys_at.ns)
             continue;
         o->changed_keys_at = s->now;
-        if (!MUTATED(s->config.mutant == MUTANT_tracking_trusts))
-            tracking_invalidate_all_clients(s);
+        if (!IS_MUTANT(s->config.mutant, tracking_trusts)) tracking_invalidate_all_clients(s);
     }
 }
 

@@ -2,6 +2,7 @@
 /* This file implements the subscribe and unsubscribe commands and PUBSUB. */
 
 #include "pubsub/pubsub.h"
+#include "route/request/task.h"
 
 enum { ACK_WAIT_MS = 200 };
 

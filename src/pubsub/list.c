@@ -5,6 +5,7 @@
  * names are copied, and matched in later event loop iterations. */
 #include "acl/check.h"
 #include "pubsub/pubsub.h"
+#include "route/request/task.h"
 #include "script/cache.h"
 
 struct channel_listing {

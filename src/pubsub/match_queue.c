@@ -2,6 +2,7 @@
 /* Queues the messages that are expensive to match against patterns. See match_queue.h. */
 #include "base/mutation.h"
 #include "pubsub/pubsub.h"
+#include "route/request/task.h"
 
 /* If more than this many bytes are queued after the first message, pattern matching ignores its
  * per-iteration budget. That slows the publishers down, and loses no message. */
@@ -42,7 +43,7 @@ static bool must_queue(const struct server *s, enum subscription_kind kind, size
     uint64_t at = 0;
     const struct pubsub_peer *o;
 
-    if (q->first != NULL) return !MUTATED(s->config.mutant == MUTANT_publish_overtakes_queue);
+    if (q->first != NULL) return !IS_MUTANT(s->config.mutant, publish_overtakes_queue);
     if (kind != CHANNEL_NAME) return false;
     uint64_t steps = channel_table_estimate_steps(&s->channel->local_channels, name_len);
     while (is_origin && (o = hmap_next_value(&s->channel->peers, &at)) != NULL)

@@ -11,7 +11,7 @@
 #include "pubsub/pubsub.h"
 
 #include "context/redact.h"
-#include "route/authorize.h"
+#include "route/request/authorize.h"
 
 enum {
     /* Maximum size of one command in MONITOR output. A longer command is truncated, and

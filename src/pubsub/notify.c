@@ -3,8 +3,9 @@
  * notify-keyspace-events enables that event on any server. */
 #include "pubsub/pubsub.h"
 
-#include "route/authorize.h"
+#include "route/request/authorize.h"
 #include "script/cache.h"
+#include "shard/shard.h"
 
 void notify_apply_interests(struct server *s)
 {

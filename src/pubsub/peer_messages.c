@@ -200,7 +200,7 @@ void pubsub_end_iteration(struct server *s)
 bool pubsub_is_change_acked(struct server *s, uint64_t change, bool stop_waiting)
 {
     if (s->meta.cluster.feature_level < PUBSUB_FEATURE ||
-        MUTATED(s->config.mutant == MUTANT_channel_unheard))
+        IS_MUTANT(s->config.mutant, channel_unheard))
         return true;
     for (uint32_t i = 0; i < s->meta.n_servers; i++) {
         const struct server_id id = s->meta.servers[i]->id;
@@ -335,8 +335,7 @@ static bool on_subscriptions_message(struct server *s, struct pubsub_peer *o, st
     if (!get_u32(in, &events) || !get_u8(in, &tracks)) return false;
     /* A SUBSCRIPTIONS message that was repeated or overtaken must not discard newer
      * subscriptions. */
-    if (from == 0 && upto > o->received_change &&
-        !MUTATED(s->config.mutant == MUTANT_channel_again))
+    if (from == 0 && upto > o->received_change && !IS_MUTANT(s->config.mutant, channel_again))
         discard_peer_subscriptions(s, o);
     if (from == o->received_change) {
         while (cursor_remaining(in) > 0)

@@ -108,7 +108,7 @@ void pubsub_init(struct server *s)
     s->channel->script_lines = buf_new(s->mem);
     s->channel->tracking = tracking_new(s->mem);
     s->notifications = notifications_new(s->mem);
-    s->notifications.bug_uncommitted = MUTATED(s->config.mutant == MUTANT_event_uncommitted);
+    s->notifications.bug_uncommitted = IS_MUTANT(s->config.mutant, event_uncommitted);
     pubsub_update_interests(s);
     peers_register_handler(s, MESSAGE_CHANNEL, pubsub_on_message);
     s->route->awaits_subscriptions = true;

@@ -23,7 +23,7 @@
 #include "pubsub/channel_table.h"
 #include "pubsub/match_queue.h"
 #include "pubsub/tracking.h"
-#include "route/slot_set.h"
+#include "route/fanout/slot_set.h"
 
 /* One subscription of one client. */
 struct subscription {

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Keeps messages from being lost when this server starts or departs (route/departure.h).
+/* Keeps messages from being lost when this server starts or departs (route/lifecycle/departure.h).
  *
  * A server sends messages and events only to the servers whose subscriptions it knows. So a
  * starting server executes no command until it has the subscriptions of every other member
@@ -16,6 +16,7 @@
 
 #include "peer/links.h"
 #include "route/outage.h"
+#include "route/request/request.h"
 
 enum {
     REPEAT_MS = 100,
@@ -129,7 +130,7 @@ void pubsub_sync_on_startup(struct server *s)
     }
     for (uint32_t i = 0; cluster_supports_sync(s) && i < s->meta.n_servers; i++)
         known = has_member_subscriptions(s, s->meta.servers[i]) && known;
-    if (!known && !MUTATED(s->config.mutant == MUTANT_start_ignores_subscribers) &&
+    if (!known && !IS_MUTANT(s->config.mutant, start_ignores_subscribers) &&
         s->now.ns < pubsub->sync_started_at.ns +
                         server_timeout_ns(s, START_WAIT_MS, START_WAIT_ROUND_TRIPS))
         return;

@@ -5,7 +5,7 @@
 #include "base/hash.h"
 #include "base/mutation.h"
 #include "pubsub/pubsub.h"
-#include "route/authorize.h"
+#include "route/request/authorize.h"
 
 enum {
     /* An invalidation that overtakes the reply to a read is stored and sent again after
@@ -87,7 +87,7 @@ static void send_invalidation(struct server *s, struct tracker *t, const struct 
     if (!t->is_confirmed) return;
     push_invalidation(s, t, key);
     if (read < client_first_unready_command(t->client_ctx) ||
-        MUTATED(s->config.mutant == MUTANT_tracking_passes))
+        IS_MUTANT(s->config.mutant, tracking_passes))
         return;
     hmap_put(&s->channel->tracking.resending, t->id, t);
     if (key != NULL && t->resend_queue.len < RESEND_BYTES_MAX) {

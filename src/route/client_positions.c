@@ -3,9 +3,8 @@
  * Sessions, follower reads and WAIT use these positions. A site is one server's replica
  * of a MODE multi shard. */
 #include "base/mutation.h"
-#include "route/reshard/source_positions.h"
 #include "route/route.h"
-#include "shard/position.h"
+#include "shard/replica/position.h"
 
 struct client_position *client_find_position(const struct client_ctx *c, struct group_id group)
 {
@@ -64,7 +63,7 @@ static bool is_paxos_shard(const struct client_ctx *c, struct group_id group)
     const struct meta *m = &c->server->meta;
     const struct meta_shard *shard = meta_shard(m, group);
 
-    return shard != NULL && meta_shard_is_paxos(m, shard);
+    return shard != NULL && meta_shard_has_capability(m, shard, CAPABILITY_QUORUM_WRITES);
 }
 
 /* Clears c->last_uncertain_command if the write that is being acknowledged was sent after the
@@ -105,7 +104,7 @@ void client_record_position(struct client_ctx *c, struct group_id group,
 
 void client_record_uncertain_write(struct client_ctx *c)
 {
-    if (!MUTATED(c->server->config.mutant == MUTANT_doubt_forgotten))
+    if (!IS_MUTANT(c->server->config.mutant, doubt_forgotten))
         c->last_uncertain_command = c->commands_total;
 }
 
@@ -113,7 +112,7 @@ void client_clear_read_positions(struct client_ctx *c)
 {
     uint32_t n_retained = 0;
 
-    source_positions_cancel_check(c);
+    c->server->route->request_hooks.cancel_position_check(c);
     c->session_round = 0;
     for (uint32_t i = 0; i < c->n_positions; i++) {
         const struct client_position p = c->positions[i];
@@ -143,7 +142,7 @@ bool client_is_in_session(const struct client_ctx *c, struct group_id group)
 {
     const bool watches = c->n_watches > 0 &&
                          (c->multi_group.v == group.v || c->watches_cross_shard) &&
-                         !MUTATED(c->server->config.mutant == MUTANT_exec_without_place);
+                         !IS_MUTANT(c->server->config.mutant, exec_without_place);
 
     return c->has_session || watches;
 }
@@ -190,7 +189,7 @@ struct shard_position client_required_position(const struct client_ctx *c, struc
         seen = include_local_site_reads(c, group, seen);
     if (client_is_in_session(c, group)) return seen;
     if (position_origin_server(&seen).v == 0 || !has_positions_per_replica(c, group) ||
-        MUTATED(c->server->config.mutant == MUTANT_site_position_unsent))
+        IS_MUTANT(c->server->config.mutant, site_position_unsent))
         return (struct shard_position){0};
     seen.is_committed = false; /* A server of 0.4.0 replies LOST only for such a position. */
     return seen;

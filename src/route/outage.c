@@ -5,6 +5,7 @@
 #include "base/mutation.h"
 #include "peer/tls_failure.h"
 #include "route/route.h"
+#include "shard/shard.h"
 
 #define SEE_RUNBOOK "see docs/operations/runbook.md"
 
@@ -102,7 +103,7 @@ static bool has_known_leader(const struct server *s, const struct group_state *g
 {
     const struct meta_shard *shard = meta_shard(&s->meta, gs->group);
 
-    if (shard != NULL && meta_shard_is_paxos(&s->meta, shard))
+    if (shard != NULL && meta_shard_has_capability(&s->meta, shard, CAPABILITY_QUORUM_WRITES))
         return outage_is_majority_reachable(s, shard);
     if (group_state_replica(gs) != NULL) {
         if (shard_leader(gs->shard).v != 0) return true;
@@ -117,10 +118,11 @@ bool outage_is_partitioned(const struct server *s, struct group_id group)
     const struct group_state *gs = server_group_state_find(s, group);
 
     if (shard == NULL || has_quorum(s, shard, outage_is_server_responsive)) return false;
-    if (MUTATED(s->config.mutant == MUTANT_cut_off_unnoticed)) return false;
+    if (IS_MUTANT(s->config.mutant, cut_off_unnoticed)) return false;
     /* A majority of the voters is unreachable. A known leader may still serve the shard,
      * because MODE primary may need fewer replicas than a majority. */
-    return gs == NULL || meta_shard_is_paxos(&s->meta, shard) || !has_known_leader(s, gs);
+    return gs == NULL || meta_shard_has_capability(&s->meta, shard, CAPABILITY_QUORUM_WRITES) ||
+           !has_known_leader(s, gs);
 }
 
 static bool is_leaderless_past_timeout(const struct server *s, const struct group_state *gs)
@@ -201,11 +203,10 @@ bool outage_is_ongoing(const struct server *s, const struct group_state *gs)
     const struct meta_shard *shard = meta_shard(&s->meta, gs->group);
 
     if (gs->route->leaderless_since.ns == 0) return false;
-    if (MUTATED(s->config.mutant == MUTANT_outage_never))
-        /* Deliberate bug: never detect an outage. */
+    if (IS_MUTANT(s->config.mutant, outage_never)) /* Deliberate bug: never detect an outage. */
         return false;
     /* Deliberate bug: report an outage immediately. */
-    if (MUTATED(s->config.mutant == MUTANT_outage_at_once)) return true;
+    if (IS_MUTANT(s->config.mutant, outage_at_once)) return true;
     return is_leaderless_past_timeout(s, gs) ||
            (shard != NULL && (majority_absent_since_step_down(s, gs, shard) ||
                               !outage_is_majority_reachable(s, shard)));

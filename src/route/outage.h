@@ -55,3 +55,12 @@ bool outage_is_ongoing(const struct server *s, const struct group_state *gs);
 /* Once per second, logs which servers are unreachable and which shards have lost their
  * majority. */
 void outage_on_iteration(struct server *s);
+
+/* Returns whether server `id` has announced that it is about to stop or be removed. */
+static inline bool departure_is_announced(const struct server *s, struct server_id id)
+{
+    const struct peer *p = peer_find(s, id);
+
+    return p != NULL && s->now.ns < p->departure.until.ns &&
+           p->departure.incarnation.v == p->incarnation.v;
+}

@@ -8,8 +8,8 @@
  * keeps sending would postpone its oldest reply forever. */
 #include "base/mutation.h"
 #include "route/audit_results.h"
-#include "route/paxos_wait.h"
 #include "route/route.h"
+#include "shard/shard.h"
 
 enum {
     POOLED_REPLIES_MAX = 4096,
@@ -190,7 +190,7 @@ static void deliver_to_owner_request(struct server *s, struct pending_reply *a,
     struct request *r = a->owner_request;
 
     a->owner_request = NULL;
-    request_on_condition_result(s, r, a, error);
+    s->route->request_hooks.on_condition_result(s, r, a, error);
     pending_reply_free(s, a);
 }
 
@@ -220,7 +220,7 @@ void pending_reply_mark_ready(struct server *s, struct pending_reply *a)
         /* The client has disconnected. If this is the reply to a blocking pop, push the
          * popped elements back (B3 in blocking/blocked.h). */
         if (a->popped.type != ITEM_NONE)
-            undo_blocking_pop(s, a->gs->group, a->popped, buf_bytes(&a->bytes));
+            s->route->request_hooks.undo_pop(s, a->gs->group, a->popped, buf_bytes(&a->bytes));
         pending_reply_free(s, a);
         return;
     }
@@ -340,8 +340,8 @@ void push_message_end(struct server *s, struct pending_reply *a)
 static bool may_share_condition(const struct server *s, const struct pending_reply *a,
                                 const struct group_state *gs)
 {
-    return a->gs == gs && (a->awaiting_since.ns == s->now.ns ||
-                           MUTATED(s->config.mutant == MUTANT_reply_joins_older));
+    return a->gs == gs &&
+           (a->awaiting_since.ns == s->now.ns || IS_MUTANT(s->config.mutant, reply_joins_older));
 }
 
 struct pending_reply *pending_reply_reuse_or_reserve(struct client_ctx *c, struct group_state *gs)
@@ -448,24 +448,15 @@ static void attach_pubsub_messages(struct server *s, struct pending_reply *a)
     messages->len = 0;
 }
 
-/* Returns whether `a` is the reply to a MODE paxos read that must wait for an earlier
- * read of the same connection. The reply must wait even if a majority has already
- * confirmed its result, which happens immediately in a shard with one replica. */
-static bool follows_unconfirmed_read(const struct pending_reply *a)
-{
-    const struct request *r = a->owner_request;
-
-    return UNLIKELY(r != NULL) && r->state == REQUEST_CONFIRMING_READ &&
-           !request_is_first_in_queue(r);
-}
-
 void pending_reply_await_condition(struct server *s, struct pending_reply *a,
                                    struct group_state *gs,
                                    const struct shard_reply_condition *condition)
 {
-    const enum shard_condition_state state = follows_unconfirmed_read(a)
-                                                 ? CONDITION_PENDING
-                                                 : check_reply_condition(gs, condition);
+    const enum shard_condition_state state =
+        UNLIKELY(condition->is_paxos) && a->owner_request != NULL &&
+                s->route->request_hooks.follows_unconfirmed_read(a->owner_request)
+            ? CONDITION_PENDING
+            : check_reply_condition(gs, condition);
     if (state == CONDITION_MET) route_publish_outbox(s);
     if (state == CONDITION_LOST) s->route->pubsub_messages.len = 0;
 
@@ -519,18 +510,19 @@ static struct pending_reply *unlink_awaiting_reply(struct group_state *gs,
  * connection in any order, but the reads finish in order. If a read must be evaluated
  * again, so must all later reads, or the client would see a newer state before an older
  * one. */
-static enum shard_condition_state reply_condition_state(const struct pending_reply *a,
+static enum shard_condition_state reply_condition_state(const struct server *s,
+                                                        const struct pending_reply *a,
                                                         const struct group_state *gs)
 {
     const struct request *r = a->owner_request;
 
-    if (r != NULL && r->state == REQUEST_CONFIRMING_READ && gs->shard != NULL) {
-        if (r->paxos.evaluated_too_early)
+    if (r != NULL && a->condition.is_paxos && gs->shard != NULL) {
+        if (s->route->request_hooks.is_early_read(r))
             /* The read was evaluated before an earlier request of the same client had
              * finished. Report the condition as met, so that request_on_condition_result()
              * discards the reply and retries the read. */
             return CONDITION_MET;
-        if (follows_unconfirmed_read(a)) return CONDITION_PENDING;
+        if (s->route->request_hooks.follows_unconfirmed_read(r)) return CONDITION_PENDING;
     }
     return check_reply_condition(gs, &a->condition);
 }
@@ -540,7 +532,7 @@ void pending_replies_check_conditions(struct server *s, struct group_state *gs)
     struct pending_reply **at = &gs->route->awaiting;
 
     while (*at != NULL) {
-        const enum shard_condition_state state = reply_condition_state(*at, gs);
+        const enum shard_condition_state state = reply_condition_state(s, *at, gs);
         if (state == CONDITION_PENDING) {
             at = &(*at)->condition_next;
             continue;

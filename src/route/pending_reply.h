@@ -97,7 +97,7 @@ struct pending_reply {
     /* The request that owns this reply and passes it on to the request's creator, such as
      * another server or a task. */
     struct request *owner_request;
-    /* Statistics of the commands, kept until the reply is ready (stats/calls.c). */
+    /* Statistics of the commands, kept until the reply is ready (calls.c). */
     struct pending_call *call_timings;
     /* The audit log lines that wait for this reply (audit_results.h), or NULL. */
     struct pending_audit_lines *audit_lines;
@@ -418,7 +418,12 @@ static inline bool client_is_no_touch(const struct client_ctx *c)
     return UNLIKELY(c->no_touch) && c->server->meta.cluster.feature_level >= META_FEATURE_EVICT;
 }
 
-/* Pushes back the elements in `reply`, which a blocking pop took for a client that has
- * since disconnected. Defined in blocking/disconnect_undo.c. */
-void undo_blocking_pop(struct server *s, struct group_id group, struct pop_source from,
-                       struct bytes reply);
+/* Returns the extra timeout for a MODE paxos request, which may have to wait while each other
+ * replica owns the hash slot in turn. */
+static inline uint64_t paxos_wait_extra_timeout_ns(const struct server *s)
+{
+    /* Allows for four other replicas that each keep the hash slot for up to four round trips. */
+    enum { ROUND_TRIPS = 16 };
+
+    return ROUND_TRIPS * s->rtts.max_ns;
+}

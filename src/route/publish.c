@@ -30,7 +30,7 @@ void publish_now_or_defer(struct server *s, struct client_ctx *c)
     struct buf *message = &s->route->pubsub_messages;
 
     if (message->len == 0) return;
-    if (c->n_unready_replies == 0 || MUTATED(s->config.mutant == MUTANT_publish_undeferred)) {
+    if (c->n_unready_replies == 0 || IS_MUTANT(s->config.mutant, publish_undeferred)) {
         route_publish_outbox(s);
         return;
     }

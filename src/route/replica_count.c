@@ -6,7 +6,7 @@
 #include "base/mutation.h"
 #include "route/outage.h"
 #include "route/route.h"
-#include "shard/position.h"
+#include "shard/replica/position.h"
 
 enum { POLL_INTERVAL_MS_MAX = 64, REPLICAS_MAX = 2 * META_REPLICAS_MAX };
 enum { POLL_REQUEST = 1, POLL_REPLY };
@@ -181,7 +181,7 @@ struct replica_poll *replica_poll_start(struct server *s, struct group_id group,
     poll->id = ++s->route->next_request_id;
     poll->group = group;
     poll->position = position;
-    poll->requires_sync = requires_sync && !MUTATED(s->config.mutant == MUTANT_waitaof_unsynced);
+    poll->requires_sync = requires_sync && !IS_MUTANT(s->config.mutant, waitaof_unsynced);
     poll->interval_ms = 1;
     hmap_put(&s->route->replica_polls, poll->id, poll);
     return poll;

@@ -3,27 +3,13 @@
  * the replies in order. This header defines the module's state for the server and for
  * each Raft group.
  *
- *    pending_reply.h     replies that clients are waiting for, and their order
- *    request.h           commands that are executed later or on another server
- *    task.h              commands that need several requests
- *    blocking/blocked.h  blocking commands such as BLPOP
- *    fanout.c            commands that visit every shard: SCAN, KEYS, DBSIZE, FLUSHALL
- *    reroute.h           requests whose keys have moved to another shard
- *    outage.h            shards without a leader
- *    throttle.h          writes that wait for memory
- *    stats/report.h      each server's report on its own replicas
- *    stats/calls.h       command statistics and latency */
+ * README.md lists the folders in the order in which they may use each other. */
 #pragma once
 
-#include "route/backpressure/client_memory.h"
-#include "route/backpressure/disk_state.h"
-#include "route/backpressure/reply_flow.h"
-#include "route/backpressure/throttle.h"
-#include "route/blocking/blocked.h"
-#include "route/departure.h"
-#include "route/request/request_queue.h"
-#include "route/stats/calls.h"
-#include "route/task.h"
+#include "peer/peer.h"
+#include "route/calls.h"
+#include "route/client_memory.h"
+#include "route/parts.h"
 
 struct gather;
 struct digest_job;
@@ -104,8 +90,32 @@ struct large_command {
         encoded; /* The output of forward_put_command(). The command's handler may take it. */
 };
 
+/* The calls from pending replies and clients to the requests that they belong to (request/). */
+struct request_hooks {
+    void (*on_condition_result)(struct server *s, struct request *r, struct pending_reply *a,
+                                enum error_code error);
+    bool (*follows_unconfirmed_read)(const struct request *r);
+    bool (*is_early_read)(const struct request *r);
+    void (*cancel_position_check)(struct client_ctx *c);
+    void (*undo_pop)(struct server *s, struct group_id group, struct pop_source from,
+                     struct bytes reply);
+};
+
+/* The calls from requests to the blocking commands (blocking/). */
+struct blocking_hooks {
+    enum shard_refusal (*evaluate)(struct server *s, struct group_state *gs, struct request *r,
+                                   struct pending_reply *a,
+                                   struct shard_reply_condition *condition);
+    bool (*allows_immediate_pop)(const struct server *s, const struct group_state *gs,
+                                 const struct blocking_call *b);
+    struct client_ctx *(*client_of_request)(const struct request *r);
+    void (*on_metadata_change)(struct server *s);
+};
+
 /* Routing state of the server. */
 struct route {
+    struct request_hooks request_hooks;
+    struct blocking_hooks blocking_hooks;
     evaluate_meta_command_fn *evaluate_meta_command;
     start_transaction_fn *start_transaction;
     /* The value of meta.version_keyspaces when reroute_on_metadata_change() last ran. */
@@ -190,16 +200,6 @@ static inline struct large_command *route_find_large_command(const struct server
     return UNLIKELY(large != NULL) && large->args == args ? large : NULL;
 }
 
-/* Returns the bits of enum shard_pressure for a request to the group. */
-static inline uint8_t request_memory_pressure(const struct server *s, const struct group_state *gs)
-{
-    const struct throttle *t = &s->route->throttle;
-
-    return LIKELY(s->mem->used < t->fast_path_bytes_max + s->mem->reclaimable)
-               ? t->pressure
-               : throttle_compute_pressure(s, gs);
-}
-
 /* Returns whether waiting and forwarded writes exceed their memory limit. Each writer may then have
  * only one unfinished write. The limit is scaled by `halves` / 2. */
 static inline bool throttle_is_backed_up(const struct server *s, uint32_t halves)
@@ -231,7 +231,7 @@ void route_group_init(struct route_group *r, struct mem *mem);
 /* Frees all requests and s->route. */
 void route_free(struct server *s);
 
-/* ---- stats/conflicts.c ---- */
+/* ---- fanout/conflicts.c ---- */
 /* Starts the CONFLICTS command for a client. */
 void conflicts_command_start(struct server *s, struct client_ctx *client, const struct bytes *args,
                              uint32_t n_args);

@@ -8,8 +8,8 @@
 #include "base/mutation.h"
 #include "replication/raft/orphans.h"
 #include "server/lifecycle.h"
-#include "shard/relog/relog.h"
-#include "shard/repair.h"
+#include "shard/replica/relog.h"
+#include "shard/replica/repair.h"
 #include "wal/wal_corruption.h"
 
 /* Returns whether `range` may have held records that the replica's saved state does not account for
@@ -19,7 +19,7 @@ static bool is_new_loss(const struct server *s, const struct group_state *gs,
 {
     if (!wal_range_may_concern(s->wal, range, gs->group)) return false;
     if (range->was_handled && shard_has_durable_repair_state(gs->shard) &&
-        !MUTATED(s->config.mutant == MUTANT_wal_repair_repeated))
+        !IS_MUTANT(s->config.mutant, wal_repair_repeated))
         return false;
     /* A MODE multi or paxos replica has no vote, so only its last entries matter. */
     return !shard_is_leaderless(gs->shard) || !wal_has_entry_after(s->wal, gs->group, range->upto);
@@ -48,7 +48,7 @@ static bool restore_log_end(const struct server *s, struct group_state *gs,
     const struct wal_record *lost = &range->record;
 
     if (!wal_range_may_concern(s->wal, range, gs->group) ||
-        MUTATED(s->config.mutant == MUTANT_log_end_assumed))
+        IS_MUTANT(s->config.mutant, log_end_assumed))
         return true;
     if (wal_has_entry_after(s->wal, gs->group, range->upto)) {
         /* A later range may have replaced the entry. */

@@ -6,6 +6,7 @@
 
 #include "admin/admin.h"
 #include "controller/controller.h"
+#include "route/request/throttle.h"
 #include "route/route.h"
 
 static bool has_waiting_requests(const struct route_group *r)

@@ -6,7 +6,7 @@
 #include "context/out_of_space.h"
 #include "controller/integrity.h"
 #include "server/lifecycle.h"
-#include "shard/corruption.h"
+#include "shard/replica/corruption.h"
 
 enum {
     RENEWALS_MAX = 256,

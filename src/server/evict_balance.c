@@ -60,7 +60,7 @@ static uint64_t pool_limit_bytes(const struct server *s, uint32_t pool)
     const struct meta_keyspace *k = meta_keyspace(&s->meta, pool);
 
     if (k == NULL) return 0;
-    if (MUTATED(s->config.mutant == MUTANT_evict_equal_parts))
+    if (IS_MUTANT(s->config.mutant, evict_equal_parts))
         return k->policy.maxmemory_bytes / k->policy.shards;
     return k->policy.maxmemory_bytes;
 }
@@ -288,8 +288,8 @@ static bool apply_plan(struct server *s, const struct evict_pool *p, const struc
         const struct pool_shard *at = &plan->shards[i];
         if (at->evict_bytes > 0) send_order(s, p, at, plan->score_min);
         if (!at->accepts_writes) continue;
-        const bool bug_full = MUTATED(s->config.mutant == MUTANT_evict_full_alone &&
-                                      p->has_scores && at->summary.n_points == 0);
+        const bool bug_full = IS_MUTANT(s->config.mutant, evict_full_alone) && p->has_scores &&
+                              at->summary.n_points == 0;
         /* A shard that is alone in its pool enforces the limit by itself. */
         const struct shard_evict_budget budget = {
             .is_shared = plan->n_shards > 1 && plan->limit_bytes > 0,
@@ -328,11 +328,11 @@ static void end_round(struct server *s, struct evict_balance *b, struct evict_po
 
     add_replies(p, &c);
     if (p->has_scores && plan.limit_bytes > 0) {
-        if (!MUTATED(s->config.mutant == MUTANT_evict_one_shard))
+        if (!IS_MUTANT(s->config.mutant, evict_one_shard))
             evict_pool_replace_missing_evictors(s, &c);
         evict_pool_add_scores(s, &c, b->n_samplings++);
     }
-    if (MUTATED(s->config.mutant == MUTANT_evict_ignores_scores)) erase_scores(&c);
+    if (IS_MUTANT(s->config.mutant, evict_ignores_scores)) erase_scores(&c);
     if (plan.limit_bytes > 0 && plan.n_shards > 0) evict_plan_compute(&plan);
     const bool must_wait = apply_plan(s, p, &plan);
     const bool lacked_scores = plan.has_excess_left && plan.may_evict && plan.n_shards > 1 &&

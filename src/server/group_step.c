@@ -10,6 +10,7 @@
 #include "peer/clock_sync.h"
 #include "peer/idle_heartbeat.h"
 #include "route/outage.h"
+#include "route/request/throttle.h"
 #include "server/access_reports.h"
 #include "server/lifecycle.h"
 
@@ -23,7 +24,7 @@ enum {
 static bool is_urgent_raft_message(const struct server *s, const struct raft_msg *m)
 {
     return m->n_entries == 0 && m->data.len == 0 && m->kind != RAFT_SNAPSHOT &&
-           m->kind != RAFT_SNAPSHOT_REPLY && !MUTATED(s->config.mutant == MUTANT_heartbeat_queued);
+           m->kind != RAFT_SNAPSHOT_REPLY && !IS_MUTANT(s->config.mutant, heartbeat_queued);
 }
 
 static void send_raft_messages(struct server *s, const struct shard_out *out,

@@ -33,7 +33,7 @@ struct lifecycle {
     /* During a graceful shutdown: when it began, when this server last led a shard, and when it
      * last had a pending reply to another server (0 if never). */
     struct instant stop_began_at, last_leader_at, last_pending_reply_at;
-    /* While this server drains its requests before leaving (route/departure.h): the time since
+    /* While this server drains its requests before leaving (route/lifecycle/departure.h): the time since
      * which no request has been in progress, or 0. */
     struct instant idle_since;
     /* Whether this server is about to be removed, as of `removal_meta_version`. */
@@ -132,7 +132,7 @@ enum { STOP_QUIET_MS = 50 };
 void shutdown_begin(struct server *s);
 /* Continues the shutdown, and exits once the other servers no longer need this server. */
 void shutdown_on_iteration(struct server *s);
-/* Drains the requests of this server (route/departure.h) if it is being removed and has no replicas
+/* Drains the requests of this server (route/lifecycle/departure.h) if it is being removed and has no replicas
  * left. Otherwise cancels any such draining, for example after SHUTDOWN ABORT. */
 void shutdown_drain_before_removal(struct server *s);
 

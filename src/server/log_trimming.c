@@ -4,7 +4,7 @@
 
 #include "base/minmax.h"
 #include "server/lifecycle.h"
-#include "shard/repair.h"
+#include "shard/replica/repair.h"
 #include "wal/wal_carry.h"
 
 enum {

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Connects the budget of MODE multi replication (shard/multi/site_budget.h) to the
+/* Connects the budget of MODE multi replication (shard/replica/site_budget.h) to the
  * server's settings, write-ahead log and event loop iteration.
  *
- * Local writers wait at 3/4 of the memory limit (route/backpressure/throttle.h), but received
+ * Local writers wait at 3/4 of the memory limit (route/request/throttle.h), but received
  * entries are applied up to the limit. Replication therefore has priority, and the replicas do not
  * drift apart under memory pressure. A fast remote writer could then keep the local writers waiting
  * indefinitely. So once they have waited for WRITERS_WAIT_MS, replication pauses until checkpoints
@@ -10,6 +10,7 @@
 #include "server/multi_budget.h"
 
 #include "route/route.h"
+#include "shard/shard.h"
 
 enum { WRITERS_WAIT_MS = 250 };
 

@@ -24,9 +24,10 @@
 #include "meta/region_option.h"
 #include "meta/reshard.h"
 #include "meta/reshard_change.h"
+#include "replication/raft/raft.h"
 #include "server/lifecycle.h"
-#include "shard/multi/recovery/site_loss.h"
-#include "shard/multi/site_rejoin.h"
+#include "shard/multi/replication/site_loss.h"
+#include "shard/multi/replication/site_rejoin.h"
 #include "shard/reshard/reshard.h"
 
 struct recover {
@@ -274,11 +275,12 @@ static void report_shard_recovery(struct server *s, const struct meta_shard *sha
         server_log(s, LOG_WARNING,
                    "shard %u of %s: any writes that have not reached this server will be lost%s",
                    shard->group.v, keyspace,
-                   meta_shard_is_paxos(&s->meta, shard)
+                   meta_shard_has_capability(&s->meta, shard, CAPABILITY_QUORUM_WRITES)
                        ? "; after a recent resharding, OLDER keys may be lost too"
                        : "");
     /* A MODE paxos replica may lack END forever. */
-    if (!meta_shard_is_paxos(&s->meta, shard) && !meta_reshard_is_staged(&s->meta, shard) &&
+    if (!meta_shard_has_capability(&s->meta, shard, CAPABILITY_QUORUM_WRITES) &&
+        !meta_reshard_is_staged(&s->meta, shard) &&
         has_incomplete_import(s, gs->shard, shard->epoch))
         server_log(s, LOG_WARNING,
                    "shard %u of %s: this server has not received the end of the last resharding, "

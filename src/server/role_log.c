@@ -3,6 +3,7 @@
 #include "server/role_log.h"
 
 #include "admin/status/status.h"
+#include "replication/raft/raft.h"
 #include "server/lifecycle.h"
 
 enum {

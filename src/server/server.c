@@ -23,6 +23,9 @@
 #include "peer/clock_sync.h"
 #include "peer/hang.h"
 #include "peer/idle_heartbeat.h"
+#include "route/backpressure/disk_health.h"
+#include "route/request/request_queue.h"
+#include "route/request/throttle.h"
 #include "script/cache.h"
 #include "server/access_reports.h"
 #include "server/dropped_groups.h"
@@ -139,6 +142,7 @@ struct server *server_new(const struct server_config *config, struct instant now
     peers_register_handler(s, MESSAGE_ACCESSES, access_reports_receive);
     peers_register_handler(s, MESSAGE_EVICT, evict_balance_receive);
     route_init(s, meta_leader_evaluate_request, txn_coordinate_rerouted);
+    blocked_init(s);
     feed_init(s);
     pubsub_init(s);
     controller_init(s);
@@ -194,7 +198,7 @@ void server_set_time(struct server *s, struct instant now, struct wall_time wall
     check(now.ns >= s->now.ns);
     s->now = now;
     s->wall = clock_sync_cluster_time(s, now, wall);
-    if (MUTATED(s->config.mutant == MUTANT_deadlines_by_wall))
+    if (IS_MUTANT(s->config.mutant, deadlines_by_wall))
         /* This deliberate bug (mutant) tests the simulator's checkers: keys expire by the
          * local wall clock instead of the time that the servers agree on. */
         s->wall = wall;
@@ -284,7 +288,7 @@ void server_on_wal_done(struct server *s, uint64_t op, int error, uint64_t n_rea
     wal_op_done(s->wal, op, error, n_read, s->now, &out);
     s->lifecycle->has_wal_progress = true;
     server_process_wal_output(s, &out);
-    if (error != 0 && MUTATED(s->config.mutant == MUTANT_read_error_exits))
+    if (error != 0 && IS_MUTANT(s->config.mutant, read_error_exits))
         server_exit(s, 1, "an unrelated failure");
 }
 

@@ -2,7 +2,7 @@
 /* Stops a server gracefully, so that the clients of other servers get no errors:
  *
  *  1. The server transfers the leadership of its shards.
- *  2. The server departs (route/departure.h): it finishes the requests in progress, while the
+ *  2. The server departs (route/lifecycle/departure.h): it finishes the requests in progress, while the
  *     other servers send new requests elsewhere and its own clients wait.
  *  3. The server waits until the other replicas of its MODE multi shards have its writes, and
  *     the other servers have its last messages and events.
@@ -12,6 +12,9 @@
  * Steps 1 to 3 together take at most STOP_MS or STOP_ROUND_TRIPS. A server that is being
  * removed takes steps 2 and 3 before the other servers disconnect it. */
 #include "controller/retention/former_replica.h"
+#include "replication/raft/raft.h"
+#include "route/lifecycle/departure.h"
+#include "route/request/request.h"
 #include "server/lifecycle.h"
 #include "server/server.h"
 #include "wal/wal_watermark.h"
@@ -151,7 +154,7 @@ static bool has_pending_peer_reply(const struct group_state *gs)
 }
 
 /* Returns whether other servers may still forward requests to this server or wait for its replies.
- * This is for clusters in which some servers are too old for route/departure.h. This server must
+ * This is for clusters in which some servers are too old for route/lifecycle/departure.h. This server must
  * stay until the others have learned of the new leaders. That delay depends on the network and the
  * load, so the quiet period is extended by the time that the leadership transfers took. */
 static bool may_peers_still_forward(const struct server *s)

@@ -29,11 +29,12 @@
 #include "context/shell_command.h"
 #include "controller/bootstrap.h"
 #include "meta/record.h"
+#include "replication/raft/raft.h"
 #include "server/lifecycle.h"
 #include "server/server.h"
-#include "shard/time/entry_time.h"
+#include "shard/txn/entry_time.h"
 #include "store/corruption.h"
-#include "store/disk/engine_copy.h"
+#include "store/salvage/engine_copy.h"
 #include "wal/wal_time.h"
 
 enum { FORMAT_INITIAL = 1, FORMAT_SITES = 2, FORMAT_CHECKSUMS = 3, FORMAT_TERM_HISTORY = 4 };
@@ -221,13 +222,7 @@ static void open_wal(struct server *s)
         .idle_watermark_ns = 50 * NS_PER_MS,
         .sync_every_ns = NS_PER_SEC,
         .mem = s->mem,
-        .bug_durable_before_sync = MUTATED(s->config.mutant == MUTANT_durable_before_sync),
-        .bug_corrupt_tail_is_torn = MUTATED(s->config.mutant == MUTANT_tail_damage_is_torn),
-        .bug_full_is_synced = MUTATED(s->config.mutant == MUTANT_full_is_synced),
-        .bug_ignores_watermark_file = MUTATED(s->config.mutant == MUTANT_zeroed_end_is_unused),
-        .bug_copy_is_not_atomic = MUTATED(s->config.mutant == MUTANT_copy_is_not_atomic),
-        .bug_retires_before_copy = MUTATED(s->config.mutant == MUTANT_retired_before_copy),
-        .bug_accepts_any_seq = MUTATED(s->config.mutant == MUTANT_any_life),
+        .mutant = s->config.mutant,
     };
     s->wal = wal_new(&config);
     wal_set_time_source(s->wal, wal_record_time_ms, s);
@@ -269,7 +264,7 @@ static void load_shards(struct server *s)
 static void restore_wal_record(struct server *s, const struct wal_record *r)
 {
     if (r->kind == WAL_WATERMARK) return;
-    if (MUTATED(s->config.mutant == MUTANT_site_rollback_unasked) && r->kind == WAL_BASE &&
+    if (IS_MUTANT(s->config.mutant, site_rollback_unasked) && r->kind == WAL_BASE &&
         r->index.v == 0)
         return;
     /* A WAL_REMOVE_GROUP record means that the group's earlier log records belong to a replica

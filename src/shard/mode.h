@@ -6,8 +6,13 @@
  * entry. meta/capability.h lists the properties of the modes that need no code. */
 #pragma once
 
-#include "shard/relog/relog.h"
 #include "shard/shard_state.h"
+
+enum relog_result {
+    RELOG_DONE,     /* The log has the orphan, or does not need it. */
+    RELOG_RETRY,    /* Call again with the same orphan in a later iteration. */
+    RELOG_REJECTED, /* The orphan cannot be applied without the lost entries. */
+};
 
 /* The steps that a mode adds to the shared code, or replaces in it. NULL keeps the shared code,
  * which is the behaviour of MODE raft and MODE primary. Test a hook with HAS_HOOK(). */
@@ -96,6 +101,74 @@ struct shard_hooks {
     enum relog_result (*relog)(struct shard *s, struct bytes payload);
 };
 
+/* The state of a replica with CAPABILITY_MERGES_WRITES that the shared code depends on. */
+struct merge_status {
+    const struct causal *causal;
+    bool has_peers;
+    bool orders_by_time;     /* The conflict policy is last-writer-wins. */
+    bool has_declined_entry; /* A received entry waits for memory or disk space. */
+    bool may_evict;          /* The replica serves, and can log an entry now. */
+    bool is_switching_store; /* A state transfer is replacing the store. */
+    /* The entry that was built last is replicated, and has this many changes. */
+    bool is_entry_replicated;
+    uint32_t n_entry_changes;
+    struct log_index memtable_index; /* The last entry that went directly to the memtable. */
+};
+
+/* The operations of a mode with CAPABILITY_MERGES_WRITES. None may be NULL. */
+struct merge_ops {
+    struct merge_status (*status)(const struct shard *s);
+    struct wall_time (*entry_time)(const struct shard *s); /* Of the entry being built. */
+    /* Continues a state transfer and applies received entries, within the server's budget. */
+    void (*work)(struct shard *s);
+    bool (*can_work)(const struct shard *s);
+    struct shard_position (*session_position)(struct shard *s);
+    /* Looks up a key for a command, and merges its versions. */
+    bool (*find_key)(struct shard *s, struct bytes key, struct item *item);
+    /* Replaces a stored item with the value that commands see. */
+    void (*resolve_value)(struct shard *s, struct bytes key, struct item *item);
+    /* Reads a part of a string. Returns false if the store can do that alone. */
+    bool (*read_value)(struct shard *s, struct bytes key, uint64_t from, uint64_t len,
+                       struct buf *out);
+    /* Returns false if the caller must stage the effect instead. */
+    bool (*try_apply_to_memtable)(struct shard *s, const struct effect *e);
+    bool (*is_memtable_ahead_of_wal)(const struct shard *s);
+    /* No checkpoint is needed any more, so writes may go to the memtable again. */
+    void (*cancel_freeze)(struct shard *s);
+    bool (*has_partial_entry)(const struct shard *s);
+    bool (*is_applying_entry)(const struct shard *s);
+    bool (*refuses_blocking_pop)(const struct shard *s, const struct command *command);
+    void (*extend_import_condition)(const struct shard *s, const struct shard_request *q,
+                                    struct shard_reply_condition *condition);
+    bool (*is_import_replicated)(const struct shard *s);
+    void (*on_transfer_job_done)(struct shard *s, int error);
+    /* The rest continues after a corrupt log (multi/replication/site_recovery.h). */
+    void (*keep_replaced_entries)(struct shard *s, const struct raft_entry *entry);
+    void (*expect_log_entry)(struct shard *s, struct log_index index, struct term term);
+    void (*begin_recovery)(struct shard *s);
+    bool (*has_begun_recovery)(const struct shard *s);
+    bool (*is_recovering)(const struct shard *s);
+    bool (*has_orphans)(const struct shard *s);
+    bool (*delays_checkpoint)(const struct shard *s);
+};
+
+/* The operations of a mode with CAPABILITY_SLOT_OWNERS. None may be NULL. */
+struct slot_ops {
+    uint32_t (*request_slot)(const struct shard *s); /* The hash slot of the running request. */
+    /* Returns the number of system items in which the mode stores its own state. */
+    uint64_t (*count_system_items)(const struct shard *s);
+    bool (*is_fenced)(const struct shard *s); /* A resharding has stopped all writes. */
+    /* Returns the ticket of the running write, or 0. The caller must release the ticket. */
+    uint64_t (*share_ticket)(struct shard *s);
+    enum shard_condition_state (*check_ticket)(const struct shard *s,
+                                               const struct shard_reply_condition *condition);
+    void (*release_ticket)(struct shard *s, const struct shard_reply_condition *condition);
+    /* The rest is for resharding (reshard/seal_exchange.h). */
+    void (*remove_fence)(struct shard *s, uint64_t round, struct buf *effects);
+    bool (*has_adoption_deletes)(struct shard *s, uint64_t round);
+    bool (*has_fetched_source_items)(struct shard *s);
+};
+
 /* The function table of a replication mode. No function may be NULL. For the default behaviour, use
  * the matching log_mode_ function. */
 struct shard_mode {
@@ -123,17 +196,11 @@ struct shard_mode {
     bool (*delays_stop)(struct shard *s, struct instant before, struct instant now,
                         struct wall_time wall);
     struct shard_hooks hooks;
+    /* Each of these is NULL unless the mode has the matching capability. */
+    const struct merge_ops *merge;
+    const struct slot_ops *slots;
+    const struct seal_mode *seal; /* For a mode without a leader (reshard/seal_exchange.h). */
 };
-
-extern const struct shard_mode shard_log_mode, shard_multi_mode, shard_paxos_mode;
-
-/* The operations of shard_log_mode. */
-void log_mode_mark_needs_repair(struct shard *s);
-void log_mode_on_entries_loaded(struct shard *s, const struct wal_read_result *done);
-bool log_mode_remove_expired(struct shard *s, struct wall_time now);
-uint32_t log_mode_count_acked_replicas(const struct shard *s, const struct shard_position *p);
-bool log_mode_delays_stop(struct shard *s, struct instant before, struct instant now,
-                          struct wall_time wall);
 
 static inline void mode_select(struct shard *s, const struct shard_mode *mode)
 {
@@ -144,6 +211,16 @@ static inline void mode_select(struct shard *s, const struct shard_mode *mode)
 static inline bool mode_has(const struct shard *s, enum capability capability)
 {
     return (s->mode_column & (unsigned)capability) != 0;
+}
+
+static inline bool mode_merges_writes(const struct shard *s)
+{
+    return mode_has(s, CAPABILITY_MERGES_WRITES);
+}
+
+static inline bool mode_owns_slots(const struct shard *s)
+{
+    return mode_has(s, CAPABILITY_SLOT_OWNERS);
 }
 
 /* The first test lets MODE raft and MODE primary, which have no hooks, avoid reading the function

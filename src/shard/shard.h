@@ -32,180 +32,12 @@
 #include "meta/policy.h"
 #include "replication/multi/causal.h"
 #include "replication/paxos/paxos.h"
-#include "replication/raft/raft.h"
-#include "shard/bugs.h"
+#include "replication/raft/config.h"
+#include "replication/raft/entry.h"
 #include "shard/notifications.h"
+#include "shard/types.h"
 #include "store/store.h"
 #include "wal/wal.h"
-
-/* A client's position in a shard's log. Everything that the client has written or read is
- * in the log up to `index`, and the entry there has `term`. position.h explains the
- * fields in MODE multi and MODE paxos. */
-struct shard_position {
-    struct log_index index; /* 0 if the client has no position yet. */
-    struct term term;
-    /* True if the entry at `index` was committed, so that only a forced failover (which
-     * starts a new epoch) could discard it. In MODE multi the flag instead means that the
-     * client uses the SESSION command; such a position is never reported as lost. */
-    bool is_committed;
-};
-
-/* How a client's position relates to the state of one replica. */
-enum shard_position_state {
-    POSITION_REACHED = 1,
-    /* The replica may still reach the position later. */
-    POSITION_NOT_REACHED,
-    /* The replica's log has a different entry at the position, or can no longer prove
-     * that it has the same entry. */
-    POSITION_LOST,
-};
-
-/* The conditions under which a reply may be sent. All of them must be met while the
- * replica still leads in `term`. */
-struct shard_reply_condition {
-    /* The leader's term when it evaluated the request; 0 if the reply need not wait. */
-    struct term term;
-    /* Log entry that must be committed before the reply is sent; 0 if none. */
-    struct log_index index;
-    /* Number of the round of leadership confirmation (Raft ReadIndex) that a majority
-     * must acknowledge before the reply is sent; 0 if none. */
-    uint64_t round;
-    /* MODE paxos: `round` is the id (ticket) of a Paxos read or write, whose outcome
-     * alone decides the condition. The caller must release the id with
-     * shard_release_reply_condition(). */
-    bool is_paxos;
-    /* Newest log entry whose data the reply may show. The client's log position advances
-     * to this entry. */
-    struct log_index reply_index;
-    /* The request wrote to the log. If the condition can no longer be met, the client
-     * gets UNCERTAIN instead of NOLEADER. */
-    bool wrote;
-    bool awaits_second_replica; /* MIRROR WRITE in MODE multi (I2 in multi/site_mirror.h). */
-    /* Uncommitted log bytes at the time of evaluation, including this request's. */
-    uint64_t uncommitted_bytes;
-};
-
-enum shard_condition_state {
-    CONDITION_MET = 1,
-    CONDITION_PENDING,
-    CONDITION_LOST,
-    CONDITION_DISCARDED, /* MODE paxos: the write is known to have had no effect. */
-};
-
-/* The state of the server's memory (route/backpressure/throttle.h). */
-enum shard_pressure {
-    PRESSURE_FULL = 1 << 0,              /* Refuse the commands that may add data. */
-    PRESSURE_DELAYS_GROWTH = 1 << 1,     /* The commands that may add data wait. */
-    PRESSURE_AWAITS_COMMIT = 1 << 2,     /* Every write waits for the previous commit. */
-    PRESSURE_DRAINING = 1 << 3,          /* More memory will become free. */
-    PRESSURE_AWAITS_CHECKPOINT = 1 << 4, /* Every write waits for a checkpoint. */
-};
-
-/* The reason why a shard does not execute a request now. A refused request changes
- * nothing. */
-enum shard_refusal {
-    SHARD_ACCEPTED = 0,
-    /* This replica is not the leader; shard_leader() may know the leader. */
-    SHARD_NOT_LEADER,
-    /* This new leader has not yet committed the first entry of its term. Retry later. */
-    SHARD_NOT_READY,
-    /* A temporary obstacle, such as a leader transfer or lagging followers. Retry
-     * later. */
-    SHARD_BUSY,
-    /* The write waits for memory, the disk or the followers. Retry later, without counting
-     * the time toward the request's timeout. */
-    SHARD_THROTTLED,
-    /* Like SHARD_THROTTLED, but a command needs more memory than is free. */
-    SHARD_AWAITS_MEMORY,
-    /* Too many log bytes are uncommitted or unwritten. The client gets NOQUORUM. */
-    SHARD_BACKLOG_FULL,
-    /* Too few followers are reachable for the keyspace's ACK level. The client gets
-     * NOQUORUM. */
-    SHARD_TOO_FEW_REPLICAS,
-    SHARD_DISK_FULL, /* The client gets FULL. */
-    /* A command may add data, and waiting would not free memory for it. The client gets
-     * the error FULL. */
-    SHARD_NO_MEMORY,
-    /* A command may add data, and waits until eviction has freed space (evict/admit.h). */
-    SHARD_EVICTING,
-    /* Like SHARD_EVICTING, but no key can be evicted. The client gets the error OOM. */
-    SHARD_OVER_LIMIT,
-    SHARD_VALUE_OVER_LIMIT, /* One value exceeds the shard's limit. The client gets OOM. */
-    /* This replica is the group's only voter, and its log is corrupt or incomplete. The
-     * client gets the error READONLY. */
-    SHARD_LOG_CORRUPT,
-    /* The request needs a record that is corrupt on this replica (corruption.h). The client
-     * gets the error CORRUPT. */
-    SHARD_CORRUPT,
-    /* The shard does not serve a key's prefix because a keyspace with that prefix is
-     * being created or dropped. Retry later. */
-    SHARD_PREFIX_CLOSED,
-    /* A resharding is about to move the request's keys (the shard is sealed). The request waits at
-     * this server until the cutover, or until the shard reopens. */
-    SHARD_SEALED,
-    SHARD_DEDUP_FULL, /* The shard cannot remember another request id. */
-    /* The replica has not reached request->position, or lacks other data that the request
-     * needs. Retry later. */
-    SHARD_BEHIND,
-    /* The write is refused because the keyspace orders writes by timestamp
-     * (last-writer-wins) and this server's clock is wrong. */
-    SHARD_CLOCK_SKEWED,
-    /* The log entry that the client last saw (request->position) was lost, for example in
-     * a failover, and this replica will never have it. */
-    SHARD_POSITION_LOST,
-    /* A cross-shard transaction has locked one of the keys. Retry when shard_next_wakeup()
-     * returns the value of shard_request.ticket. */
-    SHARD_KEYS_LOCKED,
-    /* LOCK ACQUIRE has to wait, usually because the lock is held. shard_last_lock_wait() returns
-     * what the request waits for. */
-    SHARD_AWAITS_LOCK,
-    /* A record is being read from the disk. shard_request.fetch names the fetch. */
-    SHARD_FETCHING,
-};
-
-/* A token bucket that limits the bandwidth for sending snapshots. All shards of a server
- * share one bucket. */
-struct shard_rate_limit {
-    uint64_t bytes_per_s; /* Rate limit in bytes per second; 0 means unlimited. */
-    uint64_t bytes;       /* Bytes that may be sent now. */
-    struct instant refilled_at;
-};
-
-/* Counters for INFO and the metrics, summed over the local replicas of one keyspace. Every
- * field is a uint64_t counter (base/stats/counters.h). */
-struct shard_counts {
-    /* Number of deleted collections (hashes, lists, ...) whose B+tree pages the
-     * background cleanup has completely removed. */
-    uint64_t collections_swept;
-    uint64_t hits, misses; /* Key lookups by read commands. */
-    uint64_t expired;      /* Expired keys that this server removed as leader. */
-    uint64_t evicted;      /* Keys that this server evicted as leader. */
-    /* Writes that had to wait for eviction, and writes that were refused with OOM. */
-    uint64_t evict_waits, evict_refusals;
-    /* Snapshots that this server began to send, sent again from the start because the
-     * receiver had restarted, and installed. */
-    uint64_t snapshots_sent, snapshots_restarted, snapshots_installed;
-    /* Bytes of snapshots and range summaries that were sent and received, and bytes of
-     * snapshots that were copied from the replica's old data (catch_up/ranges.h). */
-    uint64_t snapshot_bytes_sent, snapshot_bytes_received, snapshot_bytes_reused;
-    uint64_t snapshot_fallbacks;      /* Differential snapshots that failed verification. */
-    uint64_t conflicts[CONFLICT_END]; /* MODE multi conflicts, by conflict policy. */
-    struct paxos_counts paxos;
-    /* Elections that these replicas started, and new terms with a leader that they saw.
-     * The first leader after a replica has started is not a change. */
-    uint64_t elections, leader_changes;
-};
-
-/* The work of all replicas of a server, in units of about one small effect (apply.c). */
-struct shard_work_budget {
-    /* The budget for applying committed entries in one event loop iteration, and what is
-     * left of it. The server refills `apply_left` in each iteration. */
-    uint64_t apply_max, apply_left;
-    /* What is left of a second budget of that size, for scanning snapshots. */
-    uint64_t scan_left;
-    /* The total work that commands have produced, and that replicas have applied. */
-    uint64_t emitted, applied;
-};
 
 /* Returns how many bytes of log may accumulate before a checkpoint: twice the data in memory,
  * clamped to between `min_bytes` and 8 times `min_bytes`. Compactions rewrite the data of each
@@ -255,30 +87,11 @@ struct shard_config {
     uint32_t snapshot_range_bytes;
     /* A snapshot up to this size is sent in full, which saves a round trip. */
     uint32_t snapshot_small_bytes;
-    /* Bug: the sender of a snapshot treats a range that differs as unchanged. */
-    bool bug_range_same;
-    bool bug_range_resent;       /* Bug: the sender of a snapshot sends unchanged ranges. */
     uint32_t dedup_max;          /* Maximum number of remembered request ids. */
     uint64_t dedup_keep_ns;      /* Minimum time that a request id is remembered. */
     struct causal_config causal; /* Timeouts and limits for MODE multi. */
     struct paxos_config paxos;   /* Timeouts for MODE paxos. */
     int64_t clock_skew_ms;       /* Assumed maximum difference between two servers' clocks. */
-    /* The bug fields are deliberate bugs for the simulator. All are false in
-     * production. */
-    bool bug_dedup_unlogged; /* Bug: request ids are remembered only by the leader. */
-    bool bug_expiry_waits;   /* Bug: MODE paxos waits for the owner of each expired key. */
-    /* Bug: a client's log position is compared with the log by index only, ignoring the
-     * term. */
-    bool bug_position_index;
-    /* Bug: a checkpoint that is only partly written is treated as complete. */
-    bool bug_accepts_partial_checkpoint, bug_flags_trusted;
-    /* Bug: a follower skips logged changes to keys that have expired by its own clock. */
-    bool bug_expires_alone;
-    /* Bug: a follower keeps showing uncommitted entries of a deposed leader. */
-    bool bug_keeps_uncommitted;
-    bool bug_apply_unlimited; /* Bug: applying entries ignores the budget. */
-    /* Bugs: a read, or a checkpoint, sees a part of a large entry. */
-    bool bug_partial_read, bug_partial_checkpoint;
     /* Called for each committed effect on a key, in log order; may be NULL. The meta
      * shard uses this to update the cluster metadata. */
     void (*on_effect)(void *ctx, const struct effect *e);
@@ -288,35 +101,16 @@ struct shard_config {
      * keys (R9 in reshard/reshard.h); may be NULL. */
     bool (*needs_old_keys)(void *ctx, struct group_id group);
     void *ctx;
-    /* Simulator bug: the shard serves key prefixes that are moving to another
-     * keyspace. */
-    bool bug_never_closed;
-    struct mirror_bugs { /* The mutants mirror_* (context/mutant.def). */
-        bool unchecked, expires, unfenced, untracked, acks_early;
-        bool ignores_cursor, ignores_token, any_replica, acks_alone, version_unlogged;
-        bool ignores_record; /* For a unit test: MIRROR STORE does not compare the old record. */
-    } mirror_bugs;
-    /* Bug: a script may list keys although other shards can contain matching keys. */
-    bool bug_lists_part;
-    bool bug_lists_locked; /* Bug: a script's KEYS ignores transaction locks. */
-    /* Bugs in repair.c: a diverged replica serves reads, a restart forgets that it has
-     * diverged, and a digest is taken after the log index that was asked for. */
-    bool bug_diverged_serves, bug_divergence_unsaved, bug_digest_late;
-    struct site_bugs site_bugs;
-    struct lock_bugs lock_bugs;
-    struct store_bugs tree_bugs;
-    struct data_mutants data_bugs;
-    struct txn_bugs txn_bugs;
-    struct time_bugs time_bugs;
-    struct evict_bugs evict_bugs;
-    struct reshard_bugs reshard_bugs;
+    const char *mutant; /* See base/mutation.h. */
 };
 
-struct shard;
+struct raft;
+struct raft_info;
+struct raft_msg;
 struct store_export;
 
 /* A group id with this bit set names the temporary store in which a MODE multi replica
- * merges its data with another replica's full state (multi/site_transfer.c). No real group
+ * merges its data with another replica's full state (multi/replication/site_transfer.c). No real group
  * has such an id. */
 #define SHARD_GROUP_TEMPORARY UINT32_C(0x80000000)
 
@@ -368,12 +162,6 @@ void shard_free(struct shard *s);
 /* ---- requests ---- */
 enum { SHARD_REQUEST_ID_MAX = 128 };
 
-/* The fetches (store/fetch.h) that a request has waited for. */
-struct shard_fetch_wait {
-    uint64_t tag; /* The last fetch, or 0. */
-    uint32_t count;
-};
-
 /* A request to evaluate: one command, or the commands of an EXEC. */
 struct shard_request {
     /* The `n_commands` commands. Their changes form one log entry. */
@@ -405,7 +193,7 @@ struct shard_request {
     size_t borrowed_offset;
     /* Lets the reply refer to one large value instead of copying it; may be NULL. */
     struct external_section *external;
-    /* The state of verifying that large value's checksums (store/disk/verification.h). If a new
+    /* The state of verifying that large value's checksums (store/readers/verification.h). If a new
      * verification is needed, the shard stores it here and refuses the request with SHARD_BUSY. If
      * this field is NULL, the shard only refuses. */
     struct value_verification **verification;
@@ -522,11 +310,6 @@ struct shard_lock_wait {
     /* Hash of the awaited lock's name. A collision only causes a needless retry. */
     uint64_t wakeup_id;
     struct instant until;
-};
-/* The header of a queue of requests that wait for one lock. The caller defines the
- * queue's struct and makes this header its first member. */
-struct shard_lock_queue {
-    uint32_t n; /* Number of waiting requests. */
 };
 /* Describes the last LOCK ACQUIRE that was refused with SHARD_AWAITS_LOCK: returns what that
  * request waits for, usually a lock, and when the wait ends. */
@@ -762,8 +545,6 @@ struct shard_site_stats shard_get_site_stats(struct shard *s, struct wall_time n
                                              uint64_t count_max);
 
 /* ---- MODE paxos acceptors (paxos/acceptor.h) ---- */
-/* Returns whether the replica belongs to a MODE paxos shard. */
-bool shard_is_acceptor(const struct shard *s);
 /* Starts to acquire the hash slot of a key that a queued request will write. Returns
  * false if this replica cannot write now. */
 bool shard_acquire_slot_early(struct shard *s, struct bytes key, struct instant now);
@@ -869,7 +650,7 @@ bool shard_owns_job(const struct shard *s, const struct kv_job *job);
 void shard_on_entries_loaded(struct shard *s, const struct wal_read_result *done,
                              struct instant now);
 /* Requests a membership change. If the change removes this leader, the leader first logs
- * the locks' remaining times (txn/lock_handoff.c), and shard_raft_status() reports
+ * the locks' remaining times (replica/lock_handoff.c), and shard_raft_status() reports
  * `transferring` meanwhile. The caller must then request the change again. */
 void shard_change_config(struct shard *s, const struct raft_config *next, struct instant now);
 /* Transfers leadership to `to` after logging the locks' remaining times. If `to` is 0,
@@ -904,14 +685,6 @@ struct shard_catch_up_report {
     struct server_id from; /* 0 if there is nothing to report. */
     bool failed;           /* Verification failed, and a full snapshot will follow. */
     uint64_t received_bytes, reused_bytes, summary_bytes;
-};
-
-/* Which entries of a replica's log the shard has kept (term_history.h). The outcome of the
- * entries between the two indexes is unknown. */
-struct log_comparison {
-    struct log_index retained_upto; /* The entries up to this index were kept. */
-    struct log_index lost_from;     /* The entries from this index on are lost, unless it is 0. */
-    bool is_final;                  /* Comparing again later would give no more information. */
 };
 
 /* The output of one event loop iteration, on which the caller must act. */
@@ -990,11 +763,56 @@ const struct raft *shard_raft(const struct shard *s);
 struct store *shard_store(struct shard *s);
 /* Returns the leader's id, or 0 if the leader is unknown. */
 struct server_id shard_leader(const struct shard *s);
-/* Returns whether this replica is the leader and is ready to serve. */
-bool shard_is_ready_leader(const struct shard *s);
 struct term shard_term(const struct shard *s);
 /* Returns a short description of the replica's problem for status output, or NULL if
  * there is none. */
 const char *shard_describe_problem(const struct shard *s);
 /* Checks the invariants in shard_state.h and aborts if one is violated. */
 void shard_check_invariants(const struct shard *s);
+
+/* Returns whether the replica knows of a corrupt record, or is halted. */
+bool shard_is_corrupt(const struct shard *s);
+/* Returns whether no part of the replica's state can be trusted. */
+bool shard_is_halted(const struct shard *s);
+/* Returns whether a backup has paused new cross-shard transactions in this shard. */
+bool shard_is_held_for_backup(const struct shard *s);
+
+struct shard_seal {
+    uint64_t round;
+    struct log_index index; /* The entry that wrote the seal, which may be uncommitted. */
+    /* The prefix of an ADOPT, or empty if all keys move. The bytes are valid until the
+     * next call on the shard. */
+    struct bytes prefix;
+};
+
+/* A shard's reply to PREPARE. Only TXN_VOTE_YES means that something was prepared. */
+enum txn_vote {
+    TXN_VOTE_YES = 1,
+    /* The request id was already executed; the original replies are returned. */
+    TXN_VOTE_DUPLICATE,
+    TXN_VOTE_WATCH_CHANGED, /* A watched key has changed. */
+    /* The transaction's key locks and changes in this shard together exceed
+     * TXN_BYTES_MAX. */
+    TXN_VOTE_TOO_LARGE,
+    /* This shard's commands failed, for example on a FENCE. The reply is only the
+     * error. */
+    TXN_VOTE_ERROR,
+    /* Other transactions have locked a key. src/route sends this vote, not the shard. */
+    TXN_VOTE_KEYS_LOCKED,
+    /* A command's reply differs from the one that the coordinator expected
+     * (shard_request.expected_replies). All replies are returned. */
+    TXN_VOTE_REPLY_DIFFERS,
+    /* The reservation that the request asked for is granted. The replies that the
+     * commands would give follow, if there are any. */
+    TXN_VOTE_RESERVED,
+    /* A backup has paused new transactions (backup_hold.h). src/route sends this vote. */
+    TXN_VOTE_BACKUP_HOLD,
+    /* TXN_VOTE_YES in a reply that ends with the u64 prepare time. src/route sends this vote. */
+    TXN_VOTE_YES_AT,
+};
+
+enum site_unsent_state {
+    UNSENT_NONE = 0,
+    UNSENT_SENDING,
+    UNSENT_AWAITS_PEER, /* The sending can continue only when another peer is reachable. */
+};

@@ -25,6 +25,7 @@
 
 #include "base/heap.h"
 #include "base/hmap.h"
+#include "replication/raft/raft.h"
 #include "shard/resend_window.h"
 #include "shard/shard.h"
 #include "shard/steps.h"
@@ -62,7 +63,7 @@ struct outgoing_snapshot {
     bool is_rate_limited; /* The rate limit is delaying the next piece of the snapshot. */
     /* Progress means that the transfer has started or that window.acked has advanced. */
     struct instant last_reply_at, last_progress_at;
-    /* From feature level 4, the state of the transfer (catch_up/snapshot_sender.c). The
+    /* From feature level 4, the state of the transfer (replica/snapshot_sender.c). The
      * window then only times the offer. */
     struct snapshot_sender *session;
 };
@@ -126,7 +127,7 @@ struct applied_samples {
 };
 
 /* The progress of logging each lock's remaining time before a leadership transfer
- * (txn/lock_handoff.c). */
+ * (replica/lock_handoff.c). */
 struct lock_handoff {
     bool active;
     /* A leader transfer starts once the remaining times of all locks are logged. */
@@ -153,7 +154,7 @@ struct shard_locks {
     struct hmap leases;          /* Maps the hash of a lock's name to its struct lease. */
     struct heap leases_by_end;   /* The locks' timers (struct lease), ordered by end time. */
     bool has_last_token;         /* The store has a record of the last fencing token. */
-    bool is_mirror;              /* The locks have no timers (mirror/mirror_portable.h). */
+    bool is_mirror;              /* The locks have no timers (txn/mirror_portable.h). */
     struct instant leader_since; /* Or the time of the promotion, if that is later. */
     /* A new leader may have to wait before it issues the first fencing token. This is the
      * end of that wait if a request is waiting; otherwise 0. */
@@ -165,7 +166,7 @@ struct shard_locks {
     struct lock_handoff handoff;
 };
 
-/* The state of a backup that spans several shards (txn/backup_hold.h). */
+/* The state of a backup that spans several shards (replica/backup_hold.h). */
 struct backup_hold {
     /* Id of the backup that has paused this shard's transactions; 0 if none. */
     uint64_t backup_id;
@@ -228,7 +229,7 @@ enum shard_job_kind {
     SHARD_JOB_INSTALL,
     SHARD_JOB_DIGEST,
     SHARD_JOB_SWEEP,
-    SHARD_JOB_STATE_TRANSFER, /* MODE multi only (multi/site_transfer.c). */
+    SHARD_JOB_STATE_TRANSFER, /* MODE multi only (multi/replication/site_transfer.c). */
 };
 
 /* The state of applying committed entries (apply.c). */
@@ -425,7 +426,7 @@ struct shard_snapshots {
     struct outgoing_snapshot *senders;
     uint32_t n_senders;
     struct incoming_snapshot install;
-    /* An incoming snapshot at feature level 4 (catch_up/snapshot_receiver.c), or NULL. */
+    /* An incoming snapshot at feature level 4 (replica/snapshot_receiver.c), or NULL. */
     struct snapshot_receiver *receiver;
     struct shard_catch_up_report catch_up_report; /* To be reported in shard_out. */
     /* A differential snapshot has failed verification, so the next snapshot is full. */
@@ -445,9 +446,11 @@ struct shard {
     struct shard_config config;
     struct raft *raft;
     struct store *store;
-    const struct shard_mode *mode; /* Set by mode_select() (mode.h). */
-    struct site *site;             /* Non-NULL only in MODE multi (multi/site.h). */
-    struct acceptor *acceptor;     /* Non-NULL only in MODE paxos (paxos/acceptor.h). */
+    const struct replica_ops *ops;     /* See replica_ops.h. */
+    const struct logical_ops *logical; /* See reshard/logical_ops.h. */
+    const struct shard_mode *mode;     /* Set by mode_select() (mode.h). */
+    struct site *site;                 /* Non-NULL only in MODE multi (multi/site.h). */
+    struct acceptor *acceptor;         /* Non-NULL only in MODE paxos (paxos/acceptor.h). */
     struct instant now;
     struct wall_time wall;
     struct prng prng;
@@ -461,6 +464,7 @@ struct shard {
     struct term leader_term;
     bool is_ready;       /* This replica leads and can evaluate requests. */
     bool is_withheld;    /* The replica awaits repair and serves no requests (repair.h). */
+    bool is_strict;      /* The keyspace has the option STRICT yes. */
     uint8_t mode_column; /* A copy of mode->column, so that requests can check the mode quickly. */
 
     struct shard_steps steps;
@@ -488,7 +492,7 @@ struct shard {
     struct shard_txns *txns;
     /* The state of repair.c, or NULL until the first comparison or repair. */
     struct shard_repair *repair;
-    struct shard_relog *relog; /* NULL unless the log has lost entries (relog/relog.h). */
+    struct shard_relog *relog; /* NULL unless the log has lost entries (replica/relog.h). */
 
     struct shard_evaluation eval;
     struct shard_next_entry next_entry;

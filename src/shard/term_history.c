@@ -3,9 +3,9 @@
 #include "shard/term_history.h"
 
 #include "meta/meta.h"
+#include "shard/commit_clock.h"
 #include "shard/quiet_entries.h"
 #include "shard/shard_state.h"
-#include "shard/time/commit_clock.h"
 
 enum {
     TERMS_MAX = 64,

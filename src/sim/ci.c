@@ -355,29 +355,30 @@ struct mutant_spec {
     const char *plans[4];
 };
 
-static const struct mutant_spec mutant_specs[MUTANT_END] = {
+static const struct mutant_spec mutant_specs[] = {
 #define MUTANT(name_, broken_rule_, runs_max_, ...)                                                \
-    [MUTANT_##name_] = {#name_, broken_rule_, runs_max_, {__VA_ARGS__}},
-#include "context/mutant.def"
+    {#name_, broken_rule_, runs_max_, {__VA_ARGS__}},
+#include "sim/mutant.def"
 #undef MUTANT
 };
+enum { N_MUTANTS = sizeof mutant_specs / sizeof *mutant_specs };
 
-enum mutant mutant_by_name(const char *name)
+const char *mutant_by_name(const char *name)
 {
-    for (uint32_t i = 1; i < MUTANT_END; i++)
-        if (strcmp(mutant_specs[i].name, name) == 0) return (enum mutant)i;
-    return MUTANT_NONE;
+    for (uint32_t i = 0; i < N_MUTANTS; i++)
+        if (strcmp(mutant_specs[i].name, name) == 0) return mutant_specs[i].name;
+    return NULL;
 }
 
 void mutants_print_all(void)
 {
-    for (uint32_t i = 1; i < MUTANT_END; i++)
+    for (uint32_t i = 0; i < N_MUTANTS; i++)
         printf("%-23s %s\n", mutant_specs[i].name, mutant_specs[i].broken_rule);
 }
 
 struct mutant_search {
     struct ci_results *results;
-    enum mutant mutant;
+    const struct mutant_spec *mutant;
     uint32_t n_plans, n_runs_done;
     /* The search starts at the seed that caught this mutant in the past, and tries the skipped
      * seeds last. */
@@ -410,12 +411,11 @@ static bool next_mutant_run(void *ctx, uint32_t i, struct run_options *out)
     const struct mutant_search *search = ctx;
 
     i += search->n_runs_done;
-    i = (uint32_t)((i + search->n_seeds_skipped * search->n_plans) %
-                   mutant_specs[search->mutant].runs_max);
-    out->plan = plan_find_by_name(mutant_specs[search->mutant].plans[i % search->n_plans]);
+    i = (uint32_t)((i + search->n_seeds_skipped * search->n_plans) % search->mutant->runs_max);
+    out->plan = plan_find_by_name(search->mutant->plans[i % search->n_plans]);
     check(out->plan != NULL);
     out->seed = search->results->options->first_seed + i / search->n_plans;
-    out->mutant = search->mutant;
+    out->mutant = search->mutant->name;
     out->cpu_seconds_max = search->results->options->run_seconds_max;
     return true;
 }
@@ -431,7 +431,7 @@ static bool passes_without_mutant(struct ci_results *t, struct run_options optio
     while (plan_at(plan) != options.plan)
         plan++;
     if ((t->passed_seed_bits[plan] & bit) != 0) return true;
-    options.mutant = MUTANT_NONE;
+    options.mutant = NULL;
     run_in_child(&options, &r);
     if (r.result == REPORT_PASSED) t->passed_seed_bits[plan] |= bit;
     return r.result == REPORT_PASSED;
@@ -459,12 +459,11 @@ static bool on_mutant_run_done(void *ctx, uint32_t i, const struct run_options *
 
 /* Prepares the search for a mutant. Returns false if the batch leaves the mutant out. */
 static bool mutant_search_init(struct mutant_search *search, struct ci_results *t,
-                               enum mutant mutant)
+                               const struct mutant_spec *m)
 {
-    const struct mutant_spec *m = &mutant_specs[mutant];
     bool is_selected = t->options->plan == NULL;
 
-    *search = (struct mutant_search){.results = t, .mutant = mutant};
+    *search = (struct mutant_search){.results = t, .mutant = m};
     for (; search->n_plans < 4 && m->plans[search->n_plans] != NULL; search->n_plans++)
         is_selected = is_selected || strcmp(m->plans[search->n_plans], t->options->plan) == 0;
     search->n_seeds_skipped = count_seeds_to_skip(t->options, m->name);
@@ -491,7 +490,7 @@ static bool on_first_mutant_run_done(void *ctx, uint32_t i, const struct run_opt
 
 static void mutant_search_finish(struct mutant_search *search)
 {
-    const struct mutant_spec *m = &mutant_specs[search->mutant];
+    const struct mutant_spec *m = search->mutant;
 
     run_batch_execute(&(struct run_batch){.n = search->is_caught ? 0 : m->runs_max - 1,
                                           .n_jobs = search->results->options->n_jobs,
@@ -511,16 +510,16 @@ static void mutant_search_finish(struct mutant_search *search)
 /* The first run usually catches a mutant, so the first runs of all mutants form one batch. */
 static void run_mutants(struct ci_results *t)
 {
-    struct mutant_search searches[MUTANT_END] = {0};
+    struct mutant_search searches[N_MUTANTS] = {0};
 
-    for (uint32_t i = 1; i < MUTANT_END; i++)
-        if (!mutant_search_init(&searches[i], t, (enum mutant)i)) searches[i].results = NULL;
-    run_batch_execute(&(struct run_batch){.n = MUTANT_END,
+    for (uint32_t i = 0; i < N_MUTANTS; i++)
+        if (!mutant_search_init(&searches[i], t, &mutant_specs[i])) searches[i].results = NULL;
+    run_batch_execute(&(struct run_batch){.n = N_MUTANTS,
                                           .n_jobs = t->options->n_jobs,
                                           .ctx = searches,
                                           .next_run = next_first_mutant_run,
                                           .on_done = on_first_mutant_run_done});
-    for (uint32_t i = 1; i < MUTANT_END; i++)
+    for (uint32_t i = 0; i < N_MUTANTS; i++)
         if (searches[i].results != NULL) mutant_search_finish(&searches[i]);
 }
 

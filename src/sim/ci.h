@@ -1,13 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Runs the simulator in batches: many seeds of every plan, the regression seeds in
  * tests/seeds/failed.txt, replays that check determinism, and the mutants. A mutant is a
- * deliberate bug in the server (src/context/mutant.def) that the checkers must detect. */
+ * deliberate bug in the server (src/sim/mutant.def) that the checkers must detect. */
 #pragma once
 
 #include <stdbool.h>
 #include <stdint.h>
 
-#include "context/mutant.h"
 #include "sim/world/distance.h"
 
 /* The default number of seeds per plan in --ci. */
@@ -42,7 +41,7 @@ static inline bool ci_plan_is_long(const struct plan *plan)
  * nothing failed, and 1 otherwise. */
 int ci_run(const struct ci_options *options);
 
-/* Returns the mutant with this name, or MUTANT_NONE. */
-enum mutant mutant_by_name(const char *name);
+/* Returns the name if a mutant has it, and otherwise NULL. */
+const char *mutant_by_name(const char *name);
 /* Prints the name and description of each mutant. */
 void mutants_print_all(void);

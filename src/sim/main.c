@@ -120,7 +120,7 @@ static int parse_option(struct arguments *a, const char *option, const char *val
         a->fault_list = value;
     } else if (strcmp(option, "--mutant") == 0) {
         a->run.mutant = mutant_by_name(value);
-        if (a->run.mutant == MUTANT_NONE) exit_with_usage_error("no such mutant", value);
+        if (a->run.mutant == NULL) exit_with_usage_error("no such mutant", value);
     } else if (strcmp(option, "--rtt") == 0) {
         a->run.distance.has_rtt = true;
         a->run.distance.rtt_ms = (uint32_t)parse_number_option(option, value);

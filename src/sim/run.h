@@ -16,7 +16,7 @@ struct run_options {
     uint64_t seed;
     uint8_t salt;
     bool verbose;
-    enum mutant mutant;
+    const char *mutant;
     struct distance_options distance;
     bool is_fault_omitted[SCHEDULE_FAULTS_MAX];
     /* Limit in seconds of CPU time, after which the run fails. 0 means no limit. */

@@ -97,7 +97,7 @@ struct kv_job *store_scrub_job(struct store *s);
 /* Returns true until the scrub has ended. store_corruption_status() then has the result. */
 bool store_is_scrubbing(const struct store *s);
 
-/* ---- snapshots (disk/snapshot.c) ---- */
+/* ---- snapshots (snapshot.c) ---- */
 /* Returns true if reading the snapshot has hit a corrupt record. The snapshot stream then never
  * reaches its end marker. */
 bool store_snapshot_failed(const struct store_snapshot *snap);

@@ -4,7 +4,7 @@
  * that were undone are never counted. */
 #include "store/data_size.h"
 
-#include "store/memory/page_undo.h"
+#include "store/page_undo.h"
 #include "store/quarantine.h"
 #include "store/scan.h"
 

@@ -18,7 +18,7 @@
 #include "base/hash.h"
 #include "base/temporary.h"
 #include "data/collection/collection.h"
-#include "store/multi/cell_decoder.h"
+#include "store/disk/cell_decoder.h"
 #include "store/quarantine.h"
 #include "tree/key_tail.h"
 

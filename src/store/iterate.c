@@ -6,7 +6,7 @@
 #include "base/check.h"
 #include "store/fetch.h"
 #include "store/lost_ranges.h"
-#include "store/memory/page_undo.h"
+#include "store/page_undo.h"
 #include "store/quarantine.h"
 #include "store/scan.h"
 

@@ -61,7 +61,7 @@ void lost_ranges_load(struct store *s)
     struct engine_key key;
 
     engine_key_for_prefix(&key, 'U', s->root.gen);
-    if (s->root.gen == 0 || MUTATED(s->config.bugs.ignores_lost_ranges) ||
+    if (s->root.gen == 0 || IS_MUTANT(s->config.mutant, lost_ranges_ignored) ||
         !s->config.kv.ops->get(s->reader, engine_key_bytes(&key), &list))
         return;
     quarantine_set_lost_ranges(s, list);

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The ranges of a shard's data that a corrupt file has destroyed.
  *
- * When a corrupt storage engine is copied (disk/engine_copy.h), the copy lacks the unreadable
+ * When a corrupt storage engine is copied (salvage/engine_copy.h), the copy lacks the unreadable
  * records, and nothing shows which keys they had. Each generation therefore lists the ranges of
  * sort positions in which records may be missing. In such a *lost range*, a lookup that finds
  * nothing fails as if the key were corrupt (corruption.h), and so does a walk. A wipe or an

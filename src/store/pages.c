@@ -7,8 +7,8 @@
 #include "base/in_steps.h"
 #include "data/collection/collection.h"
 #include "store/fetch.h"
-#include "store/memory/page_undo.h"
 #include "store/orphan_pages.h"
+#include "store/page_undo.h"
 #include "store/quarantine.h"
 
 enum { PAGE_VISIT_WORK = 8 }; /* In the units of base/coroutine.h. */

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Frees what a store has learned about its large collections (memory/page_probe.h), once no command
+/* Frees what a store has learned about its large collections (page_probe.h), once no command
  * uses them. A shard counts as idle while it only serves reads, so store_trim_idle() keeps that
  * state. */
 #pragma once

@@ -34,7 +34,7 @@ void recount_begin_job(struct store *s)
 
     job->written = r->written;
     job->written.is_unknown |= store_checkpoint_is_corrupt(s) ||
-                               MUTATED(s->config.bug_flags_trusted);
+                               IS_MUTANT(s->config.mutant, flags_trusted);
     job->counts_before = (struct item_counts){s->frozen->wiped ? 0 : s->root.keys,
                                               s->root.system_items};
     job->corrects_counts = r->is_confirmed && !s->frozen->wiped;

@@ -14,10 +14,10 @@
 #include "store/fetch.h"
 #include "store/last_lookup.h"
 #include "store/lost_ranges.h"
-#include "store/memory/page_probe.h"
-#include "store/memory/page_undo.h"
-#include "store/multi/replica_size.h"
+#include "store/page_probe.h"
+#include "store/page_undo.h"
 #include "store/quarantine.h"
+#include "store/replica_size.h"
 
 /* Limits for the pools of free chunks. Some freed memory is kept for reuse, because new memory
  * costs one page fault per page. */
@@ -728,7 +728,7 @@ static bool is_collection_effect(const struct effect *e)
 static bool stage_collection_effect(struct store *s, struct log_index index, const struct effect *e,
                                     bool is_final)
 {
-    if (MUTATED(s->config.bugs.leaks_expired_pages) && (e->flags & EFFECT_EXPIRED) != 0)
+    if (IS_MUTANT(s->config.mutant, trees_unburied) && (e->flags & EFFECT_EXPIRED) != 0)
         return false;
     if (e->kind == EFFECT_DELETE)
         store_stage_collection_delete(s, index, e->key);
@@ -945,7 +945,7 @@ static struct node *rebuild_overlay_before(struct store *s, struct log_index fro
 
 void store_discard_staged_from(struct store *s, struct log_index from)
 {
-    if (!MUTATED(s->config.bugs.keeps_tree_id_counter)) s->next_tree_id = (struct tree_id){0};
+    if (!IS_MUTANT(s->config.mutant, trees_born)) s->next_tree_id = (struct tree_id){0};
     if (s->last_staged == NULL || node_changed_at(s->last_staged).v < from.v) return;
 
     page_undo_rollback(s, from);

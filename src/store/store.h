@@ -13,7 +13,7 @@
  * then undone. A follower uses store_apply(), which stages and commits. Checkpoints, snapshots and
  * digests see only committed state.
  *
- * Small staged changes of collection pages bypass the overlay (memory/page_undo.h).
+ * Small staged changes of collection pages bypass the overlay (page_undo.h).
  *
  *      store_stage(s, index, &effect);    the leader evaluates a command
  *      store_commit(s, index);            the entry is committed
@@ -64,8 +64,9 @@
 
 #include "data/item.h"
 #include "store/disk/kv.h"
+#include "store/disk/layout.h"
 
-enum { STORE_PREFETCH_BATCH = 16, STORE_INLINE_KEY_MAX = 400, STORE_PIECE_BYTES = 1 << 20 };
+enum { STORE_PREFETCH_BATCH = 16 };
 
 /* Memory accounting that all stores of a server share. The read cache holds copies of
  * data that is already in the storage engine: `bytes_max` is its limit and `bytes` its
@@ -73,13 +74,6 @@ enum { STORE_PREFETCH_BATCH = 16, STORE_INLINE_KEY_MAX = 400, STORE_PIECE_BYTES 
 struct store_read_cache {
     uint64_t bytes_max, bytes, unused_bytes;
     uint64_t dirty_bytes; /* Bytes of committed data that is not yet in the storage engine. */
-};
-
-/* Deliberate bugs, mostly in the handling of collections, which the simulator enables to
- * prove that its checks catch them (context/mutant.def). All are false in the server. */
-struct store_bugs {
-    bool writes_collections_early, keeps_tree_id_counter, leaks_expired_pages, skips_page_undo,
-        ignores_lost_ranges;
 };
 
 struct store_config {
@@ -90,23 +84,9 @@ struct store_config {
     struct store_read_cache *read_cache;
     /* Keys that a checkpoint writes per transaction, or 0 for no limit. */
     uint32_t part_keys_max;
-    /* Deliberate bugs for the simulator; false in the server. */
-    bool bug_part_is_complete, bug_flags_trusted;
-    struct store_bugs bugs;
+    const char *mutant;          /* See base/mutation.h. */
     struct store_shared *shared; /* State for background reads (fetch.h); NULL disables them. */
 };
-
-/* The log position whose state a checkpoint or snapshot contains. `extra` is opaque to
- * the store; the shard uses it to save its list of member servers. */
-struct store_base {
-    struct log_index index;
-    struct term term;
-    /* At most ROOT_EXTRA_BYTES_MAX bytes. In a struct that the store returns, the bytes are valid
-     * until the store completes another checkpoint or installs a snapshot. */
-    struct bytes extra;
-};
-
-struct store;
 
 /* Collections (hashes, sets, lists and so on; data/collection/collection.h) are B+trees.
  * The key's record contains the root page. Every other page is stored as a separate item
@@ -242,7 +222,7 @@ void store_read_page(struct store *s, struct tree_id id, uint64_t number, struct
  * The caller must then use store_read_value().
  *
  * Unless `needs_verification` is NULL, a value that cannot be loaded immediately is not loaded
- * at all: the function sets that flag and returns NULL (disk/verification.h). */
+ * at all: the function sets that flag and returns NULL (readers/verification.h). */
 struct block *store_start_value_load(struct store *s, struct bytes key, const struct item *item,
                                      bool *needs_verification);
 /* Copies a limited number of further bytes of the large values that store_start_value_load() has

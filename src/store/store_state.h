@@ -37,7 +37,7 @@
  *       available for reuse.
  *   S12 While `ttl_scan` is NULL, `ttls` has the totals of the committed keys with a TTL.
  *   S13 A committed page has uncommitted edits exactly if `page_undo` lists them
- *       (memory/page_undo.h). Such a page has the log index of its last edit, and each such
+ *       (page_undo.h). Such a page has the log index of its last edit, and each such
  *       index has a node in the queue. As an exception to S9, the page is in no memtable
  *       from a freeze until its next edit is committed. */
 #pragma once
@@ -246,7 +246,7 @@ struct collection_cache_data {
     /* A CRDT collection was opened, so this is MODE multi. In other modes, a record's metadata
      * says nothing about its value. */
     bool has_crdt_collections;
-    struct page_probes *probes; /* The queue of memory/page_probe.h, or NULL. */
+    struct page_probes *probes; /* The queue of page_probe.h, or NULL. */
     struct buf encoded;         /* A buffer for encoding the record of a collection. */
 };
 struct collection_cache {
@@ -384,8 +384,8 @@ struct store {
         bool has_all_keys;
     } node_memory;
 
-    struct value_load *value_loads; /* See disk/value_load.c. */
-    /* The number of 1 MB pieces of large values that disk/verification.c has verified in this event
+    struct value_load *value_loads; /* See value_load.c. */
+    /* The number of 1 MB pieces of large values that readers/verification.c has verified in this event
      * loop iteration. */
     uint32_t verified_pieces;
     /* The checksum verification of some large value is waiting for its next step. */
@@ -730,7 +730,7 @@ struct snapshot_record {
  * false if the body is malformed. */
 MUST_USE bool snapshot_record_decode(struct bytes body, struct snapshot_record *out);
 
-/* ---- writing inside a job (disk/batch.c); each function returns 0 or an errno ---- */
+/* ---- writing inside a job (batch.c); each function returns 0 or an errno ---- */
 struct engine_batch {
     struct kv_txn *txn;
     const struct kv_ops *ops;

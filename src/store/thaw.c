@@ -23,7 +23,7 @@ bool store_should_thaw(const struct store *s)
 
 /* Makes sure that the current memtable has the key of the node `frozen`. The hash index gives the
  * node to add, because `frozen` may be the original of a moved node, or the restored copy of a page
- * with uncommitted edits (memory/page_undo.h). */
+ * with uncommitted edits (page_undo.h). */
 static void thaw_node(struct store *s, const struct node *frozen)
 {
     const uint64_t *entry = hash_index_find(&s->index, frozen->position, node_key(frozen));

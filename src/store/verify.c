@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Implements store_verify(), which checks the invariants listed in store_state.h. */
 #include "base/check.h"
-#include "store/memory/page_undo.h"
+#include "store/page_undo.h"
 
 static void verify_overlay(const struct store *s)
 {

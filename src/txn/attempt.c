@@ -111,7 +111,7 @@ void attempt_send_request(struct server *s, struct txn_coordinator *x, uint32_t 
     struct txn_round *c = x->round;
     const struct plan_part *part = &x->plan->parts[i];
     const bool prepares = c->kind == FORWARD_PREPARE;
-    const bool late = prepares && MUTATED(s->config.mutant == MUTANT_txn_late_term);
+    const bool late = prepares && IS_MUTANT(s->config.mutant, txn_late_term);
     const struct forward f = {
         .kind = c->kind,
         .resp_version = x->plan->resp,
@@ -218,7 +218,7 @@ void attempt_end(struct server *s, struct txn_coordinator *x, enum txn_decision 
 void attempt_on_conflict(struct txn_coordinator *x)
 {
     x->must_reserve = x->plan->supports_reservations &&
-                      !MUTATED(x->plan->server->config.mutant == MUTANT_txn_unreserved);
+                      !IS_MUTANT(x->plan->server->config.mutant, txn_unreserved);
     x->is_sequential |= !x->must_reserve;
     x->restarts_deadline |= x->must_reserve && !x->has_conflicted;
     x->has_conflicted = true;

@@ -7,9 +7,9 @@
 #include "base/mutation.h"
 #include "route/outage.h"
 #include "route/request/request_wait.h"
-#include "route/reshard/source_positions.h"
+#include "route/request/source_positions.h"
 #include "shard/keyspace_error.h"
-#include "shard/txn/backup_hold.h"
+#include "shard/replica/backup_hold.h"
 #include "txn/attempt.h"
 #include "txn/move.h"
 
@@ -165,7 +165,7 @@ static bool commit_and_reply(struct server *s, struct txn_coordinator *x)
     if (x->task.reply->client_ctx != NULL && !x->task.is_rerouted)
         x->task.reply->client_ctx->database = x->plan->database;
     send_published_messages(s, x);
-    if (MUTATED(s->config.mutant == MUTANT_time_undecided)) c->commit_ms = 0;
+    if (IS_MUTANT(s->config.mutant, time_undecided)) c->commit_ms = 0;
     s->stats.transactions += c->kind == FORWARD_PREPARE;
     for (uint32_t i = 0; c->kind == FORWARD_PREPARE && i < c->n; i++)
         txn_send_decision(s, c->participants[i].group, &c->id, TXN_COMMIT, c->commit_ms);
@@ -274,7 +274,7 @@ static bool on_unknown_vote(struct server *s, struct txn_coordinator *x)
 {
     /* This mutant is a deliberate bug for the simulator: a missing vote aborts the
      * transaction. */
-    const bool bug = MUTATED(s->config.mutant == MUTANT_txn_silence_aborts);
+    const bool bug = IS_MUTANT(s->config.mutant, txn_silence_aborts);
 
     attempt_end(s, x, bug ? TXN_ABORT : TXN_IN_DOUBT);
     return task_fail(&x->task, x->plan->writes && !x->plan->has_unknown_reply ? ERROR_UNCERTAIN
@@ -345,8 +345,7 @@ static bool on_first_read_done(struct server *s, struct txn_coordinator *x)
         if (reply->len <= read_header_bytes(x, i)) return abort_with_error(s, x, ERROR_UNCERTAIN);
         unchanged = unchanged && load_u64le(reply->at + 1) / 2 >= s->now.ns - c->started_at.ns;
     }
-    if (unchanged || MUTATED(s->config.mutant == MUTANT_txn_once_read))
-        return commit_and_reply(s, x);
+    if (unchanged || IS_MUTANT(s->config.mutant, txn_once_read)) return commit_and_reply(s, x);
     c->kind = FORWARD_EXEC;
     for (uint32_t i = 0; i < c->n; i++)
         attempt_send_request(s, x, i);
@@ -367,7 +366,7 @@ static bool replan_after_first_shard(struct txn_coordinator *x)
     while (!c->participants[first].is_sent)
         first++;
     c->is_replanned = true;
-    if (MUTATED(p->server->config.mutant == MUTANT_txn_unfitted)) return true;
+    if (IS_MUTANT(p->server->config.mutant, txn_unfitted)) return true;
     const uint64_t prepared = hash64(buf_bytes(&p->parts[first].commands));
     if (!txn_plan_learn_replies(p, first, shard_replies(x, first))) return true;
     if (client_ctx == NULL || p->meta_version < p->server->meta.version_keyspaces) return false;
@@ -421,7 +420,7 @@ static bool continue_reserving(struct server *s, struct txn_coordinator *x)
 }
 
 /* Returns whether the client's session may use all shards of the plan
- * (route/reshard/source_positions.h). */
+ * (route/request/source_positions.h). */
 static enum shard_position_state check_session(struct server *s, struct txn_coordinator *x)
 {
     struct client_ctx *c = x->task.reply->client_ctx;
@@ -464,7 +463,7 @@ static bool grant_last_attempt(const struct server *s, struct txn_coordinator *x
     if (x->has_started_reserving || !x->plan->supports_reservations ||
         x->last_error != ERROR_TXNABORT || x->deadline.ns == 0)
         return false;
-    if (MUTATED(s->config.mutant == MUTANT_txn_never_queues)) return false;
+    if (IS_MUTANT(s->config.mutant, txn_never_queues)) return false;
     x->has_started_reserving = true;
     x->n_lock_free_reads = LOCK_FREE_READS_MAX;
     attempt_on_conflict(x);

@@ -20,6 +20,7 @@
 
 #include "base/minmax.h"
 #include "base/mutation.h"
+#include "replication/raft/raft.h"
 #include "route/request/request_wait.h"
 #include "route/route.h"
 #include "shard/txn/reservation.h"
@@ -127,7 +128,7 @@ static void on_participant_state(struct server *s, struct group_state *gs, const
     struct open_txn *o = shard_txn_find(gs->shard, id);
 
     if (o == NULL) return;
-    if (!MUTATED(s->config.mutant == MUTANT_time_in_doubt_own))
+    if (!IS_MUTANT(s->config.mutant, time_in_doubt_own))
         o->latest_ms = max_i64(o->latest_ms, time_ms);
     if (o->state == TXN_PREPARED && state != TXN_PREPARED) {
         decide_locally(s, gs, o, state == TXN_DONE ? TXN_COMMIT : TXN_ABORT);
@@ -143,12 +144,12 @@ static void on_participant_state(struct server *s, struct group_state *gs, const
      * txn.h). */
     const bool waits_for_hub = o->state == TXN_PREPARED &&
                                participant_index(&o->txn, gs->group) == n &&
-                               !MUTATED(s->config.mutant == MUTANT_txn_trusts_hub);
+                               !IS_MUTANT(s->config.mutant, txn_trusts_hub);
     if (i == n || waits_for_hub) return;
     o->n_reported += !o->has_reported[i];
     o->has_reported[i] = true;
     if (is_finished(o) ||
-        (o->state == TXN_DONE && MUTATED(s->config.mutant == MUTANT_txn_overwrites_done)))
+        (o->state == TXN_DONE && IS_MUTANT(s->config.mutant, txn_overwrites_done)))
         shard_txn_mark_finished(gs->shard, o);
     else if (have_all_reported(o))
         decide_locally(s, gs, o, TXN_COMMIT);

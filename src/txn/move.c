@@ -107,7 +107,7 @@ static void scan_field_expiries(struct txn_plan *p, struct bytes dump)
 
 struct wall_time move_latest_eval_time(const struct txn_plan *p, struct wall_time start_time)
 {
-    const bool ignored = MUTATED(p->server->config.mutant == MUTANT_txn_move_expires);
+    const bool ignored = IS_MUTANT(p->server->config.mutant, txn_move_expires);
 
     if (p->first_expiry.ms == 0 || ignored) return start_time;
     return p->first_expiry.ms < start_time.ms ? p->first_expiry : start_time;

@@ -14,7 +14,7 @@
  * No other client can change the reserved keys, so the PREPAREs that follow succeed. */
 #pragma once
 
-#include "route/task.h"
+#include "route/request/task.h"
 #include "txn/plan.h"
 
 struct reserver;

@@ -4,6 +4,7 @@
 
 #include "base/minmax.h"
 #include "route/request/request_wait.h"
+#include "route/request/task.h"
 
 static size_t round_size(const struct txn_round *c)
 {

@@ -614,7 +614,7 @@ static void on_batch_op_done(struct wal *wal, const struct wal_pending_op *done,
     check(wal->n_batch_ops > 0);
     wal->n_batch_ops--;
     if (error != 0) handle_shortage(wal, error);
-    if (MUTATED(wal->config.bug_durable_before_sync) && is_last && wal->n_batch_ops == 1 &&
+    if (IS_MUTANT(wal->config.mutant, durable_before_sync) && is_last && wal->n_batch_ops == 1 &&
         done->job == WAL_JOB_BATCH_WRITE)
         wal->durable = wal->submitted;
     if (wal->n_batch_ops > 0 || wal->must_rewrite) return;
@@ -773,7 +773,7 @@ static void dispatch_completed_op(struct wal *wal, const struct wal_pending_op *
         wal_fail(wal, &done->op, error);
         return;
     }
-    if (MUTATED(wal->config.bug_full_is_synced) && done->op.kind == WAL_OP_SYNC) error = 0;
+    if (IS_MUTANT(wal->config.mutant, full_is_synced) && done->op.kind == WAL_OP_SYNC) error = 0;
     switch (done->job) {
     case WAL_JOB_READ_HEADER:
     case WAL_JOB_READ_NOTE:
@@ -890,7 +890,7 @@ void wal_verify(const struct wal *wal)
      * in wal_state.h). */
     check(wal->submitted <= wal->end);
     check(wal->written <= wal->submitted);
-    check(wal->durable <= wal->written || MUTATED(wal->config.bug_durable_before_sync));
+    check(wal->durable <= wal->written || IS_MUTANT(wal->config.mutant, durable_before_sync));
     /* Unless a write or sync has failed (`must_rewrite`), a batch is being written exactly while
      * file operations for it are outstanding (W4 in wal_state.h). */
     check(wal->must_rewrite || (wal->n_batch_ops == 0) == (wal->in_flight.n_parts == 0));

@@ -286,15 +286,7 @@ struct wal_config {
      * normally 1 s. */
     uint64_t sync_every_ns;
     struct mem *mem;
-    /* Deliberate bugs (mutants) that the simulator must catch. All are false in the
-     * server. */
-    bool bug_durable_before_sync;
-    bool bug_corrupt_tail_is_torn;
-    bool bug_full_is_synced;
-    bool bug_accepts_any_seq;
-    bool bug_ignores_watermark_file;
-    bool bug_copy_is_not_atomic;
-    bool bug_retires_before_copy;
+    const char *mutant; /* See base/mutation.h. */
 };
 
 enum wal_open_error {

@@ -107,7 +107,7 @@ static void append_copy(struct wal *wal, struct wal_segment *segment, struct wal
 
     /* The removal frees the group. */
     group->state = group->base = buf_new(wal->mem);
-    if (MUTATED(wal->config.bug_copy_is_not_atomic))
+    if (IS_MUTANT(wal->config.mutant, copy_is_not_atomic))
         wal_append(wal, &removal);
     else
         wal_defer_record(wal, segment, &removal, &deferred);
@@ -121,7 +121,8 @@ static void append_copy(struct wal *wal, struct wal_segment *segment, struct wal
     wal_append(wal,
                &(struct wal_record){.kind = WAL_WATERMARK, .index = {(uint64_t)segment->begun_ms}});
     check(segment == wal_last_segment(wal));
-    if (!MUTATED(wal->config.bug_copy_is_not_atomic)) wal_write_deferred_record(wal, &deferred);
+    if (!IS_MUTANT(wal->config.mutant, copy_is_not_atomic))
+        wal_write_deferred_record(wal, &deferred);
     wal_release_entries(wal, old.id, (struct log_index){old.released_index});
     buf_free(&old.state);
     buf_free(&old.base);
@@ -143,6 +144,6 @@ void wal_carry_on_fetch_end(struct wal *wal)
     append_copy(wal, wal_reserve(wal, bytes), group);
     wal->carry.end_lsn = wal->end;
     wal->carry.n_copies++;
-    if (!MUTATED(wal->config.bug_retires_before_copy))
+    if (!IS_MUTANT(wal->config.mutant, retired_before_copy))
         wal->retire_barrier_lsn = max_u64(wal->retire_barrier_lsn, wal->end);
 }

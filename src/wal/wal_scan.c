@@ -153,7 +153,7 @@ static void finish_lookahead(struct wal *wal)
     const uint64_t lsn = lsn_at_offset(wal, rec->lookahead_from);
 
     rec->is_looking_ahead = false;
-    if (MUTATED(wal->config.bug_corrupt_tail_is_torn))
+    if (IS_MUTANT(wal->config.mutant, tail_damage_is_torn))
         rec->watermark = min_u64(rec->watermark, lsn);
     if (rec->watermark > lsn) {
         rec->has_looked_ahead = true;
@@ -286,7 +286,7 @@ static enum wal_record_status decode_current_record(struct wal *wal, struct byte
     struct wal_record_position any;
     uint64_t size;
 
-    if (!MUTATED(wal->config.bug_accepts_any_seq) || status != WAL_RECORD_BAD_HEADER ||
+    if (!IS_MUTANT(wal->config.mutant, any_life) || status != WAL_RECORD_BAD_HEADER ||
         !wal_probe_record_header(in, max_bytes, seq, &any, &size))
         return status;
     const enum wal_record_status of_any = wal_decode_record(in, max_bytes, any.seq, any.lsn, out);
@@ -308,7 +308,7 @@ static void scan_read_buffer(struct wal *wal, const struct wal_op *op, uint64_t 
         const struct bytes bytes = {op->into + in, read_bytes - in};
         /* Most startups scan the whole unused remainder of the last segment, so this path must be
          * fast. */
-        if (rec->is_looking_ahead && !MUTATED(wal->config.bug_accepts_any_seq)) {
+        if (rec->is_looking_ahead && !IS_MUTANT(wal->config.mutant, any_life)) {
             const uint64_t skipped = wal_count_skippable_bytes(bytes, lsn_at_offset(wal, rec->pos));
             rec->pos += skipped;
             if (skipped > 0) continue;

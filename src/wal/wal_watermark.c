@@ -33,7 +33,7 @@ void wal_watermark_on_read(struct wal *wal)
 {
     struct wal_watermark_file *file = &wal->watermark_file;
 
-    if (MUTATED(wal->config.bug_ignores_watermark_file) ||
+    if (IS_MUTANT(wal->config.mutant, zeroed_end_is_unused) ||
         !wal_decode_watermark_file(file->bytes, &wal->config, &file->lsn))
         return;
     wal->recovery.watermark = file->lsn;

@@ -39,7 +39,7 @@ struct feed_query {
     uint32_t wait_ms; /* How long to wait for an entry. */
     struct bytes id;  /* The id that the client has passed to XREAD. */
     /* The access rules of the client's user, if that user may not read all keys
-     * (route/authorize.h). Otherwise empty. */
+     * (route/request/authorize.h). Otherwise empty. */
     struct bytes caller;
     uint32_t epoch; /* The option EPOCH, or 0. Since feature level 5. */
 };

@@ -129,7 +129,7 @@ enum message_kind {
      * feature level 3. */
     MESSAGE_CAUSAL,
     /* Adds a Lua script to the receiver's script cache, or flushes that cache
-     * (src/route/script_cache.c). Since feature level 3. */
+     * (src/route/request/script_cache.c). Since feature level 3. */
     MESSAGE_SCRIPT,
     /* Pub/sub subscriptions and messages (src/pubsub). Since feature level 3. */
     MESSAGE_CHANNEL,
@@ -149,7 +149,7 @@ enum message_kind {
     /* Asks or reports whether a replica has received a given write
      * (src/route/replica_count.h). Since feature level 4. */
     MESSAGE_COPIES,
-    /* The sender is short of memory (src/route/backpressure/throttle.h). Since feature level 4. */
+    /* The sender is short of memory (src/route/request/throttle.h). Since feature level 4. */
     MESSAGE_THROTTLE,
     /* Lists the Raft groups whose data is queued because a link is slow (src/peer/backlog.c). Since
      * feature level 4. */
@@ -167,7 +167,7 @@ enum message_kind {
      * level 4. */
     MESSAGE_FEED,
     /* Announces that the sender is about to stop or be removed, or replies to such an announcement
-     * (src/route/departure.h). Since feature level 5. */
+     * (src/route/lifecycle/departure.h). Since feature level 5. */
     MESSAGE_DEPARTURE,
     /* A MODE paxos replica is ready for a new member list (src/controller/paxos_change.c).
      * Since feature level 5. */
@@ -318,7 +318,7 @@ enum forward_kind {
      * 3. */
     FORWARD_BLOCK,
     /* After a resharding, confirm that the new shard has the data that a client saw in the old
-     * shards (route/reshard/source_positions.h). Since feature level 4. */
+     * shards (route/request/source_positions.h). Since feature level 4. */
     FORWARD_POSITIONS,
     FORWARD_KIND_END,
 };
@@ -348,7 +348,7 @@ struct forward_position {
     bool is_committed;
 };
 
-/* Flow control for the reply to a forwarded request (route/backpressure/reply_flow.h). Zeroed below
+/* Flow control for the reply to a forwarded request (route/request/reply_flow.h). Zeroed below
  * feature level 4, and for a request that belongs to no client. */
 struct forward_flow {
     /* The reply limit: 0 for none, 1 to 14 for 1 KiB to 8 MiB, or FORWARD_UNLIMITED. */
@@ -382,12 +382,12 @@ struct forward {
      * FORWARD_PREPARE and FORWARD_BLOCK may have such an id. */
     struct bytes dedup_id;
     /* The name and rules of the client's user if that user is restricted and a command
-     * needs them (route/authorize.h). Otherwise empty. Since feature level 4. */
+     * needs them (route/request/authorize.h). Otherwise empty. Since feature level 4. */
     struct bytes caller;
     bool no_touch;  /* The client has sent CLIENT NO-TOUCH ON. Since feature level 4. */
     bool is_import; /* The client has sent CLIENT IMPORT ON. Since feature level 4. */
     /* For commands that visit every shard, such as FLUSHALL: the round of the newest ADOPT
-     * cutover that the sender knows, or 0 (route/reshard/cutover.h). Since feature level 4. */
+     * cutover that the sender knows, or 0 (route/request/cutover.h). Since feature level 4. */
     uint64_t adoption_round;
     uint32_t n_watches, n_commands;
     struct cursor watches;  /* The encoded watched keys; read with forward_next_watch(). */

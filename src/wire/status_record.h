@@ -98,7 +98,7 @@ struct status_activity {
     struct bytes prefix; /* In a request: the key prefix of a new keyspace, or empty. */
 };
 
-/* One step of a struct suitability_search (shard/reshard/suitability.h). */
+/* One step of a struct suitability_search (shard/reshard/logical/suitability.h). */
 struct status_data_check {
     uint64_t group, wanted;
     uint64_t is_done; /* In a reply: 1 if the replica has done the step. */

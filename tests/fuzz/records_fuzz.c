@@ -5,6 +5,7 @@
 #include "data/effect.h"
 #include "mem_test_alloc.h"
 #include "meta/record.h"
+#include "replication/raft/raft.h"
 #include "shard/txn/claims.h"
 #include "shard/txn/record_codec.h"
 #include "shard/txn/txn.h"

@@ -14,7 +14,7 @@
 #include "mem_test_alloc.h"
 #include "meta/pattern.h"
 #include "meta/record.h"
-#include "shard/multi/site_feed_cursor.h"
+#include "shard/multi/replication/site_feed_cursor.h"
 #include "shard/paxos/feed_cursor.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);

@@ -58,7 +58,7 @@ script or the writing transaction that contains the command.
     ("Arguments of a command", count("wire/frame.h", "FORWARD_ARGS_MAX")),
     ("Size of the log entry of a command or EXEC that writes to collections",
      size(BULK, "BULK_ENTRY_MAX")),
-    ("Total length of the key names that KEYS returns", size("route/fanout.c", "KEYS_BYTES_MAX")),
+    ("Total length of the key names that KEYS returns", size("route/fanout/fanout.c", "KEYS_BYTES_MAX")),
     ("Total size of the sources of BITOP", size("data/effect.h", "VALUE_MAX")),
     ("Fields that one BITFIELD writes", count("data/string/bitfield.c", "WRITES_MAX")),
     ("Keys of PFCOUNT or PFMERGE", count("data/string/hyperloglog.c", "KEYS_MAX")),

@@ -13,9 +13,12 @@
 #include "peer/clock_sync.h"
 #include "peer/links.h"
 #include "replication/raft/raft_health.h"
+#include "route/backpressure/disk_health.h"
+#include "route/backpressure/throttle_peers.h"
 #include "route/outage.h"
+#include "route/request/request.h"
 #include "route/stats/report.h"
-#include "shard/relog/relog.h"
+#include "shard/replica/relog.h"
 
 enum {
     /* Number of election timeouts for which a shard without a leader counts as writable.
@@ -386,7 +389,7 @@ static bool policy_tolerates_failure(const struct assessment *a)
     const struct policy *p = a->policy;
     uint32_t servers = 0;
 
-    if (p != NULL && p->mode == MODE_PRIMARY && p->failover == FAILOVER_MANUAL) return false;
+    if (p != NULL && policy_has_single_voter(p)) return false;
     for (uint32_t i = 0; i < m->n_servers; i++) {
         const struct meta_server *server = m->servers[i];
         const bool may_vote = p == NULL || p->n_regions == 0 ||
@@ -416,7 +419,7 @@ struct availability availability_assess_keyspace(struct server *s, const struct 
         .server = s,
         .policy = k == NULL ? NULL : &k->policy,
         .is_multi = k != NULL && policy_has_capability(&k->policy, CAPABILITY_MERGES_WRITES),
-        .is_paxos = k != NULL && k->policy.mode == MODE_PAXOS,
+        .is_paxos = k != NULL && policy_has_capability(&k->policy, CAPABILITY_QUORUM_WRITES),
         .result = {.reason = out_of_service_reason(s), .failures_tolerated = INT32_MAX},
     };
     uint32_t first = 0;

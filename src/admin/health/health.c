@@ -177,7 +177,7 @@ static void assess_shard_members(struct server *s, const struct gather *g,
     *view = (struct shard_view){.server = s, .gather = g, .shard = shard};
     view->keyspace = meta_keyspace(&s->meta, shard->keyspace);
     view->is_leaderless = meta_shard_is_leaderless(&s->meta, shard);
-    view->is_paxos = meta_shard_is_paxos(&s->meta, shard);
+    view->is_paxos = meta_shard_has_capability(&s->meta, shard, CAPABILITY_QUORUM_WRITES);
     view->has_integrity_problem = shard->n_withdrawn > 0;
     find_leader(view);
     if (group_state_replica(gs) != NULL && !view->is_leaderless)
@@ -481,8 +481,7 @@ static void explain_no_redundancy(const struct shard_view *view, struct health *
 
     if (view->server->meta.n_servers < (view->is_leaderless && !view->is_paxos ? 2 : 3)) {
         explain_too_few_servers(view, view->server->meta.n_servers, h);
-    } else if (k != NULL && k->policy.mode == MODE_PRIMARY &&
-               k->policy.failover == FAILOVER_MANUAL) {
+    } else if (k != NULL && policy_has_single_voter(&k->policy)) {
         format_health_text(h->reason, "with FAILOVER manual, no new primary is elected if %s fails",
                            first);
         format_health_text(h->advice,

@@ -37,7 +37,7 @@ struct integrity_tally {
     uint32_t healthy, corrupt;
     uint32_t halted; /* The corrupt replicas that serve no keys. */
     /* The corrupt replica on `server` is stranded: it cannot send some writes that no other replica
-     * has (shard/repair.h). */
+     * has (shard/replica/repair.h). */
     bool is_stranded;
     bool awaits_acceptance; /* The only replica waits until the operator accepts a loss. */
 };

@@ -12,6 +12,7 @@
 #include "admin/health/keyspace_check.h"
 
 #include "admin/admin.h"
+#include "route/request/task.h"
 
 enum { CONCURRENT_SHARDS_MAX = 4, POLL_MS = 50, COMPARISONS_MAX = 3, REPAIR_MAX_MS = 3600000 };
 

@@ -207,7 +207,7 @@ static bool should_accept_event(struct server *s, const struct status_event *e, 
      * already have dropped that event. */
     if (log->n == EVENT_LOG_MAX && (int64_t)e->until_ms <= log->at[0]->time.ms) return false;
     if (cluster_event_type((enum cluster_event_kind)e->kind)->shared)
-        return MUTATED(s->config.mutant == MUTANT_events_repeated) || !is_duplicate_event(log, e);
+        return IS_MUTANT(s->config.mutant, events_repeated) || !is_duplicate_event(log, e);
     return is_history && (int64_t)e->time_ms < s->admin->status->timeline.started_at.ms;
 }
 

@@ -50,7 +50,7 @@ static void put_policy(struct server *s, const struct meta_keyspace *k, struct b
 static uint32_t count_acked_replicas(const struct policy *p, const struct meta_shard *shard)
 {
     if (policy_has_capability(p, CAPABILITY_MERGES_WRITES)) return 1;
-    if (p->mode != MODE_PRIMARY) return shard->n_voters / 2u + 1;
+    if (!policy_replies_before_commit(p)) return shard->n_voters / 2u + 1;
     const uint32_t counted = shard->n_voters +
                              (p->failover == FAILOVER_MANUAL ? shard->n_learners : 0u);
     return p->ack == ACK_ALL || p->ack >= counted ? counted : p->ack + 1u;
@@ -83,13 +83,13 @@ static void put_guarantee(struct server *s, const struct meta_keyspace *k, struc
     const struct policy p = k == NULL ? policy_default(MODE_RAFT) : k->policy;
     const struct meta_shard *shard = meta_keyspace_shard_at(&s->meta, k == NULL ? 0 : k->id, 0);
     const bool synced = p.durability != DURABILITY_MEMORY ||
-                        BY_MODE(policy_column(&p), p.mode == MODE_RAFT, false, true);
+                        BY_MODE(policy_column(&p), !policy_replies_before_commit(&p), false, true);
     /* A keyspace that is being created has no shards yet. */
     const struct meta_shard planned = {.n_voters = p.replicas};
     char text[64];
 
     if (shard == NULL) shard = &planned;
-    const bool counts_learners = p.mode == MODE_PRIMARY && p.failover == FAILOVER_MANUAL;
+    const bool counts_learners = policy_has_single_voter(&p);
     const uint32_t replicas = shard->n_voters + (counts_learners ? shard->n_learners : 0u);
     const uint32_t acks = count_acked_replicas(&p, shard);
     snprintf(text, sizeof text,

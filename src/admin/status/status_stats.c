@@ -9,7 +9,7 @@
 #include "admin/info.h"
 #include "admin/status/status_state.h"
 #include "context/keyspace_stats.h"
-#include "route/stats/slowlog.h"
+#include "route/slowlog.h"
 #include "shard/multi/conflict_log.h"
 
 enum {

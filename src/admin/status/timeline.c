@@ -17,6 +17,8 @@
 #include "meta/reshard.h"
 #include "peer/clock_sync.h"
 #include "peer/links.h"
+#include "replication/raft/raft.h"
+#include "shard/shard.h"
 
 enum {
     /* A server counts as down after this long, so that a reconnect is not an event. */

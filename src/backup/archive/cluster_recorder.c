@@ -213,7 +213,7 @@ static void add_gap_before_entry(struct cluster_recorder *r, const struct cluste
     const struct recorded_stream *s = stream->context;
     const int64_t last_ms = max_i64(s->closed_ms, s->created_ms);
 
-    if ((e->ends_snapshot && !MUTATED(tool_mutant == MUTANT_archive_snapshot_included)) ||
+    if ((e->ends_snapshot && !IS_MUTANT(tool_mutant, archive_snapshot_included)) ||
         ((s->flags & STREAM_IS_LEADERLESS) != 0 && e->commit_ms - last_ms > STATE_INTERVAL_MS_MAX))
         generation_state_add_gap(
             &r->writer.state, stream->feed->keyspace,
@@ -310,8 +310,7 @@ static void resume_if_adopted(struct cluster_recorder *r, struct cluster_stream 
 {
     struct recorded_stream *s = stream->context;
 
-    if (!has_default_reached(r, s->created_ms) &&
-        !MUTATED(tool_mutant == MUTANT_archive_adoption_early))
+    if (!has_default_reached(r, s->created_ms) && !IS_MUTANT(tool_mutant, archive_adoption_early))
         return;
     segment_writer_append(&r->writer,
                           &(struct segment_record){SEGMENT_ADOPTED, .commit_ms = s->created_ms});

@@ -153,7 +153,7 @@ static bool may_report(struct continuous_backup *f, struct archive_span span)
 {
     if (span.to_ms <= f->reported_span.to_ms || span.to_ms == f->offered_ms) return false;
     f->offered_ms = span.to_ms;
-    return MUTATED(tool_mutant == MUTANT_archive_reports_unclaimed) || confirm_claim(f);
+    return IS_MUTANT(tool_mutant, archive_reports_unclaimed) || confirm_claim(f);
 }
 
 /* Prints the complete spans that have become durable. */

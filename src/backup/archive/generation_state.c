@@ -253,7 +253,7 @@ void generation_state_advance(struct generation_state *s, const struct stream_pr
             append_gap(&gaps, bytes_of_str(p->keyspace),
                        (struct archive_span){closed_ms + 1, end_ms}, false);
     }
-    if (MUTATED(tool_mutant == MUTANT_archive_cut_ignores_shards)) last_ms = catalog_ms;
+    if (IS_MUTANT(tool_mutant, archive_cut_ignores_shards)) last_ms = catalog_ms;
     add_spans(s, &gaps, last_ms, streams, n);
     buf_free(&gaps);
     s->settled_ms = max_i64(s->settled_ms, settled_ms);

@@ -253,7 +253,7 @@ static void select_chain(struct generation_objects *g)
     uint32_t wanted = all[i - 1].number;
     while (i-- > 0) {
         const struct segment_name s = all[i];
-        if (MUTATED(tool_mutant == MUTANT_archive_chain_mixes_epochs)) {
+        if (IS_MUTANT(tool_mutant, archive_chain_mixes_epochs)) {
             if (i > 0 && all[i - 1].number == s.number) continue;
             epoch = s.epoch;
         }

@@ -10,7 +10,7 @@
 #include "data/mirror_effects.h"
 #include "host/os/entropy.h"
 #include "libclient/report.h"
-#include "store/disk/export.h"
+#include "store/readers/export.h"
 
 enum {
     MEMTABLE_BYTES_MAX = 128 << 20, /* All stores are written to disk at this size. */

@@ -89,7 +89,7 @@ static bool move_adopted_keys(struct segment_replay *x, struct replayed_adoption
         memchr(a->has_left_slot + first, false, last - first + 1) == NULL)
         return true;
     if (x->is_counting) direct_keys_require_store(x->direct, x->default_store, first, last);
-    const bool ok = x->is_counting || MUTATED(tool_mutant == MUTANT_restore_skips_adoption) ||
+    const bool ok = x->is_counting || IS_MUTANT(tool_mutant, restore_skips_adoption) ||
                     replay_move_keys(x->replay, x->default_store, a->store, &keys);
     mark_slots_left(a, first, last);
     return ok;
@@ -200,8 +200,8 @@ static bool replay_entry(struct segment_replay *x, const struct segment_record *
                 apply_effects(x, s, r, r->effects));
     if ((r->flags & ENTRY_BEGINS_SNAPSHOT) != 0) buf_free(&s->undecided);
     if (r->commit_ms == 0) return replay_untimed_entry(x, s, r);
-    if (r->commit_ms < x->plan->time_ms || MUTATED(tool_mutant == MUTANT_restore_passes_time) ||
-        (MUTATED(tool_mutant == MUTANT_restore_uneven_cut) && s->is_default)) {
+    if (r->commit_ms < x->plan->time_ms || IS_MUTANT(tool_mutant, restore_passes_time) ||
+        (IS_MUTANT(tool_mutant, restore_uneven_cut) && s->is_default)) {
         ok = !s->is_default || protect_adopted_keys(x, r);
         for (struct cursor in = cursor_of(buf_bytes(&s->undecided)); ok && get_blob(&in, &effects);)
             ok = apply_effects(x, s, r, effects);

@@ -49,12 +49,14 @@ static struct consequence consequence_of_call(const struct command *c, const str
     const bool uses_siblings = c->id == COMMAND_VGET || c->id == COMMAND_VSET ||
                                c->id == COMMAND_VDEL;
 
-    if ((c->flags & CF_LOCK) != 0 && p->mode != MODE_RAFT)
+    if ((c->flags & CF_LOCK) != 0 && !policy_supports_locks(p))
         return fails("only MODE raft has locks and fencing tokens");
-    if (uses_siblings && p->mode != MODE_MULTI) return fails("only MODE multi has siblings");
-    if (p->mode == MODE_PAXOS && strcmp(c->group, "stream") == 0)
+    if (uses_siblings && !policy_has_capability(p, CAPABILITY_MERGES_WRITES))
+        return fails("only MODE multi has siblings");
+    if (!policy_has_capability(p, CAPABILITY_LARGE_COLLECTIONS) && strcmp(c->group, "stream") == 0)
         return fails("MODE paxos has no streams");
-    if (p->mode != MODE_MULTI) return (struct consequence){NULL, NULL};
+    if (!policy_has_capability(p, CAPABILITY_MERGES_WRITES))
+        return (struct consequence){NULL, NULL};
     if ((c->flags & (CF_WRITE | CF_SHARD)) == (CF_WRITE | CF_SHARD) && !site_can_merge_command(c))
         return fails("MODE multi cannot merge concurrent executions of this command");
     if (c->id == COMMAND_XREAD)
@@ -76,7 +78,8 @@ static struct consequence consequence_of_key_layout(enum usage_kind kind, const 
     if (policy_has_capability(p, CAPABILITY_TRANSACTIONS)) return (struct consequence){NULL, NULL};
     if (kind == USAGE_OTHER_KEYSPACE)
         return fails("the keys are in several keyspaces, which requires MODE raft or primary");
-    if (p->mode == MODE_PAXOS) return fails("the keys are in several hash slots; use a hash tag");
+    if (policy_has_capability(p, CAPABILITY_SLOT_OWNERS))
+        return fails("the keys are in several hash slots; use a hash tag");
     if (p->shards == 1) return (struct consequence){NULL, NULL};
     return kind == USAGE_SEVERAL_SHARDS
                ? fails("the keys are in several shards; use a hash tag, or SHARDS 1")
@@ -88,7 +91,8 @@ static struct consequence consequence_of_use(const struct command *c, enum usage
 {
     if (kind == USAGE_CALL) return consequence_of_call(c, p);
     if (kind >= USAGE_SEVERAL_SLOTS) return consequence_of_key_layout(kind, p);
-    if (p->mode != MODE_MULTI) return (struct consequence){NULL, NULL};
+    if (!policy_has_capability(p, CAPABILITY_MERGES_WRITES))
+        return (struct consequence){NULL, NULL};
     if (kind == USAGE_SET_IF_ABSENT)
         return p->strict ? fails("STRICT refuses set-if-absent writes")
                          : may_succeed_twice("two replicas can both find the key absent");

@@ -5,8 +5,8 @@
 /* Returns how many replicas have a write when it is acknowledged. */
 static uint32_t count_acknowledging_replicas(const struct policy *p, uint32_t n_voters)
 {
-    if (p->mode == MODE_MULTI) return 1;
-    if (p->mode != MODE_PRIMARY) return n_voters / 2 + 1;
+    if (policy_has_capability(p, CAPABILITY_MERGES_WRITES)) return 1;
+    if (!policy_replies_before_commit(p)) return n_voters / 2 + 1;
     if (p->ack != ACK_ALL) return p->ack + 1u;
     return n_voters > 1 ? n_voters : 1u + p->learners;
 }
@@ -25,9 +25,9 @@ void preview_describe_writes(const struct policy *p, uint32_t n_voters, struct b
         buf_putf(out, "Until another replica has received the write, the loss of that server's disk"
                       " loses the write.");
     if (!is_synced) buf_putf(out, " A power failure can lose the writes of the last second.");
-    if (p->mode == MODE_PRIMARY && n == 1 && n_voters + p->learners > 1)
+    if (policy_replies_before_commit(p) && n == 1 && n_voters + p->learners > 1)
         buf_putf(out, " A failover can lose acknowledged writes too.");
-    if (p->mode == MODE_MULTI)
+    if (policy_has_capability(p, CAPABILITY_MERGES_WRITES))
         buf_putf(out, " %s INCR gives no unique ids.",
                  p->conflict >= CONFLICT_SIBLINGS
                      ? "Concurrent values of a string are all kept, but of two values of a field, "
@@ -40,10 +40,10 @@ void preview_describe_writes(const struct policy *p, uint32_t n_voters, struct b
 
 const char *preview_describe_reads(const struct policy *p)
 {
-    if (p->mode == MODE_MULTI)
+    if (policy_has_capability(p, CAPABILITY_MERGES_WRITES))
         return "A read returns the local replica's data, which can lack other replicas' writes "
                "for as long as a partition lasts. A connection sees its own writes.";
-    if (p->mode == MODE_PAXOS || p->read == READ_LINEARIZABLE)
+    if (policy_has_capability(p, CAPABILITY_QUORUM_WRITES) || p->read == READ_LINEARIZABLE)
         return "A read returns every acknowledged write.";
     if (p->read == READ_LEASE)
         return "A read returns the current leader's data, if the servers' clocks run at nearly "

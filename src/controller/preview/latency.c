@@ -64,17 +64,17 @@ static uint64_t replication_us(const struct hmap *times, const struct policy *p,
                                const struct meta_shard *shard, struct server_id writer)
 {
     /* The learners of MODE primary count only if there is a single voter. */
-    const bool uses_learners = p->mode == MODE_PRIMARY && shard->n_voters == 1;
+    const bool uses_learners = policy_replies_before_commit(p) && shard->n_voters == 1;
     const struct server_id *members = uses_learners ? shard->learners : shard->voters;
     uint64_t to_others[META_REPLICAS_MAX];
     uint32_t n = 0;
 
     for (uint32_t i = 0; i < (uses_learners ? shard->n_learners : shard->n_voters); i++)
         if (members[i].v != writer.v) to_others[n++] = round_trip_us(times, writer, members[i]);
-    const uint32_t needed = p->mode == MODE_MULTI     ? 0
-                            : p->mode != MODE_PRIMARY ? shard->n_voters / 2u
-                            : p->ack == ACK_ALL       ? n
-                                                      : p->ack;
+    const uint32_t needed = policy_has_capability(p, CAPABILITY_MERGES_WRITES) ? 0
+                            : !policy_replies_before_commit(p) ? shard->n_voters / 2u
+                            : p->ack == ACK_ALL                ? n
+                                                               : p->ack;
     if (needed == 0 || needed > n) return needed == 0 ? 0 : UNKNOWN_US;
     qsort(to_others, n, sizeof *to_others, compare_times);
     return to_others[needed - 1];

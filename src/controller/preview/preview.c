@@ -8,7 +8,7 @@
 #include "meta/keyspace_command.h"
 #include "meta/record.h"
 #include "meta/reshard.h"
-#include "route/task.h"
+#include "route/request/task.h"
 #include "wire/status_record.h"
 
 struct preview {

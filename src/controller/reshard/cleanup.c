@@ -22,7 +22,8 @@
 #include "meta/former_shard.h"
 #include "meta/record.h"
 #include "meta/reshard.h"
-#include "shard/corruption.h"
+#include "replication/raft/raft.h"
+#include "shard/replica/corruption.h"
 #include "shard/reshard/reshard.h"
 #include "shard/txn/txn.h"
 
@@ -72,7 +73,7 @@ static bool clean_up_after_adopt(struct server *s, struct group_state *gs, struc
                                  bool *has_advanced)
 {
     const struct meta_keyspace *k = meta_keyspace_by_name(&s->meta, prefix);
-    const bool keeps_copies = MUTATED(s->config.mutant == MUTANT_reshard_reopens_adopted);
+    const bool keeps_copies = IS_MUTANT(s->config.mutant, reshard_reopens_adopted);
     struct shard_closed_prefix closed;
     struct shard_seal seal;
 
@@ -247,7 +248,7 @@ bool reshard_needs_old_keys(void *ctx, struct group_id group)
     if (k == NULL || !policy_has_capability(&k->policy, CAPABILITY_LEADER) || source == NULL ||
         shard_is_leaderless(source) || shard_is_corrupt(source) ||
         shard_reshard_has_applied_final(source) || out_of_space_is_active(s) ||
-        MUTATED(s->config.mutant == MUTANT_reshard_deletes_source_early))
+        IS_MUTANT(s->config.mutant, reshard_deletes_source_early))
         return false;
     for (uint32_t i = 0; (shard = meta_keyspace_shard_at(&s->meta, k->id, i)) != NULL; i++) {
         const struct group_state *gs = server_group_state_find(s, shard->group);

@@ -5,7 +5,8 @@
 #include "base/minmax.h"
 #include "base/utf8.h"
 #include "controller/controller.h"
-#include "route/authorize.h"
+#include "route/request/authorize.h"
+#include "route/request/task.h"
 #include "route/stats/report.h"
 #include "wire/status_record.h"
 

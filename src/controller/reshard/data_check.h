@@ -3,11 +3,11 @@
  * keys, for move_check.h.
  *
  * The client's server asks one replica of each source to search its keys in steps
- * (shard/reshard/suitability.h). That replica is the leader, if the mode has one. Clients keep
+ * (shard/reshard/logical/suitability.h). That replica is the leader, if the mode has one. Clients keep
  * writing meanwhile, so the copy checks each key again. */
 #pragma once
 
-#include "shard/reshard/suitability.h"
+#include "shard/reshard/logical/suitability.h"
 #include "wire/report.h"
 
 struct client_ctx;

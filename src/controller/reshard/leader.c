@@ -351,7 +351,7 @@ static void advance_copying_phase(struct server *s, const struct reshard_leader 
  * l->n_sources if all have. */
 static uint32_t first_unfinished_source(const struct server *s, const struct reshard_leader *l)
 {
-    const bool counts_old = MUTATED(s->config.mutant == MUTANT_reshard_counts_old_report);
+    const bool counts_old = IS_MUTANT(s->config.mutant, reshard_counts_old_report);
 
     for (uint32_t i = 0; i < l->n_sources; i++) {
         const struct source_state *source = &l->sources[i];

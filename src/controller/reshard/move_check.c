@@ -8,7 +8,7 @@
 #include "meta/keyspace_command.h"
 #include "meta/record.h"
 #include "meta/reshard.h"
-#include "route/task.h"
+#include "route/request/task.h"
 
 struct move_check {
     enum { STEP_KEYS = 1, STEP_DISKS, STEP_LIMIT, STEP_ENDED } step;
@@ -26,7 +26,8 @@ struct move_check {
 static void begin_key_search(struct server *s, struct move_check *c, bool resolves_siblings)
 {
     uint32_t wanted = suitability_possible_obstacles(&c->from, &c->to, resolves_siblings);
-    const bool becomes_multi = c->to.mode == MODE_MULTI && c->from.mode != MODE_MULTI;
+    const bool becomes_multi = policy_has_capability(&c->to, CAPABILITY_MERGES_WRITES) &&
+                               !policy_has_capability(&c->from, CAPABILITY_MERGES_WRITES);
 
     c->is_size_known = s->meta.cluster.feature_level >= META_FEATURE_ADMISSION &&
                        (becomes_multi || size_limit_may_be_exceeded(s, &c->query));

@@ -4,6 +4,8 @@
 #include "controller/controller.h"
 #include "controller/reshard/sender.h"
 #include "meta/reshard.h"
+#include "replication/raft/raft.h"
+#include "route/request/throttle.h"
 #include "shard/reshard/destination.h"
 
 /* A reply that waits for a commit. There is at most one for each logged batch, so Raft's

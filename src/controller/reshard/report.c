@@ -6,7 +6,8 @@
 #include "context/out_of_space.h"
 #include "controller/reshard/control.h"
 #include "meta/reshard.h"
-#include "shard/time/commit_clock.h"
+#include "route/request/request.h"
+#include "shard/commit_clock.h"
 
 enum {
     REPEAT_MS = 200,

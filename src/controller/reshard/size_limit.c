@@ -22,7 +22,7 @@ bool size_limit_may_be_exceeded(const struct server *s, const struct size_limit_
 {
     const bool grows = policy_has_capability(q->to, CAPABILITY_MERGES_WRITES) &&
                        !policy_has_capability(q->from, CAPABILITY_MERGES_WRITES) &&
-                       !MUTATED(s->config.mutant == MUTANT_reshard_ignores_growth);
+                       !IS_MUTANT(s->config.mutant, reshard_ignores_growth);
 
     return policy_has_memory_options(q->to) && !q->to->mirror && (grows || !keeps_limit(q));
 }

@@ -7,6 +7,8 @@
 #include "base/minmax.h"
 #include "base/mutation.h"
 #include "controller/retention/registrations.h"
+#include "replication/raft/raft.h"
+#include "shard/shard.h"
 
 enum {
     REPORT_INTERVAL_MS = 5000,
@@ -55,8 +57,8 @@ struct cluster_job_order cluster_job_update(struct server *s, enum cluster_job_k
     const struct raft_info raft = shard_raft_status(meta);
     const struct meta_keyspace *home = meta_keyspace_by_name(&s->meta, BYTES_OF("default"));
     const bool has_written = job->has_written && job->term.v == raft.term.v;
-    const bool runs = raft.ready || MUTATED(s->config.mutant == MUTANT_job_on_followers);
-    const bool is_epoch_constant = MUTATED(s->config.mutant == MUTANT_job_epoch_constant);
+    const bool runs = raft.ready || IS_MUTANT(s->config.mutant, job_on_followers);
+    const bool is_epoch_constant = IS_MUTANT(s->config.mutant, job_epoch_constant);
     return (struct cluster_job_order){runs          ? JOB_RUN
                                       : has_written ? JOB_CHECK
                                                     : JOB_IDLE,

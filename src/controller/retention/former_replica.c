@@ -5,7 +5,8 @@
 #include "base/mutation.h"
 #include "feed/feed.h"
 #include "meta/withdrawal.h"
-#include "shard/corruption.h"
+#include "replication/raft/raft.h"
+#include "shard/replica/corruption.h"
 
 enum {
     CHECK_INTERVAL_MS = 1000,
@@ -43,7 +44,7 @@ static bool is_log_needed(const struct server *s, const struct group_state *gs)
     const int64_t since_ms = record != NULL ? needed_since_ms(s, gs->group) : 0;
 
     if (since_ms == 0 || r->is_over_limit || gs->is_being_deleted ||
-        MUTATED(s->config.mutant == MUTANT_moved_log_dropped))
+        IS_MUTANT(s->config.mutant, moved_log_dropped))
         return false;
     /* See former_replica_delays_paxos_move(). */
     if (shard_has_capability(gs->shard, CAPABILITY_QUORUM_READS)) return false;
@@ -119,7 +120,7 @@ bool former_replica_delays_paxos_move(struct server *s, struct group_state *gs,
     struct replica_retention *log = &gs->controller->retention;
 
     if (r->since_ms == 0 || r->is_over_limit || !has_reachable_leaving_member(s, record) ||
-        MUTATED(s->config.mutant == MUTANT_moved_log_dropped))
+        IS_MUTANT(s->config.mutant, moved_log_dropped))
         return false;
     if (log->delayed_version != record->version) {
         log->delayed_version = record->version;

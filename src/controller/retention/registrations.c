@@ -3,6 +3,7 @@
 #include "controller/retention/registrations.h"
 
 #include "meta/record.h"
+#include "route/request/task.h"
 
 enum { SAVE_INTERVAL_MS = 60000 };
 

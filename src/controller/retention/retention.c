@@ -7,7 +7,7 @@
 #include "base/text.h"
 #include "controller/retention/former_replica.h"
 #include "controller/retention/registrations.h"
-#include "shard/time/commit_clock.h"
+#include "shard/commit_clock.h"
 #include "wal/wal_time.h"
 
 enum {
@@ -79,7 +79,7 @@ static uint64_t compute_limit_bytes(const struct server *s)
 
 static int64_t compute_since_ms(const struct server *s, const struct registration *oldest)
 {
-    if (MUTATED(s->config.mutant == MUTANT_retention_follows_reports)) return oldest->reported_ms;
+    if (IS_MUTANT(s->config.mutant, retention_follows_reports)) return oldest->reported_ms;
     /* An entry has its leader's time, and a segment has this server's time. */
     const int64_t margin_ms = MARGIN_MS + 2 * (int64_t)s->config.limits.max_clock_skew_ms;
 
@@ -145,12 +145,12 @@ void retention_on_iteration(struct server *s)
 
     if (s->now.ns < r->update_at.ns) return;
     r->update_at.ns = s->now.ns + UPDATE_INTERVAL_MS * NS_PER_MS;
-    if (r->needs_checkpoint && !MUTATED(s->config.mutant == MUTANT_retention_lost_at_restart))
+    if (r->needs_checkpoint && !IS_MUTANT(s->config.mutant, retention_lost_at_restart))
         checkpoint_registrations(s);
 
     const struct registration *oldest = registration_find_oldest(&r->latest);
-    for (uint32_t i = 0;
-         MUTATED(s->config.mutant == MUTANT_retention_follows_newest) && i < r->latest.n; i++)
+    for (uint32_t i = 0; IS_MUTANT(s->config.mutant, retention_follows_newest) && i < r->latest.n;
+         i++)
         if (r->latest.at[i].retain_from_ms > oldest->retain_from_ms) oldest = &r->latest.at[i];
     r->since_ms = oldest != NULL ? compute_since_ms(s, oldest) : 0;
     wal_retain_since(s->wal, r->since_ms);

@@ -10,7 +10,7 @@
  *
  * H2 does not depend on clocks. A round finds the next horizon with XINFO STREAM:
  *
- *  1. Each shard reports its watermark (shard/time/entry_time.h) and its last index, the limit.
+ *  1. Each shard reports its watermark (shard/txn/entry_time.h) and its last index, the limit.
  *     A transaction up to that limit is committed, so all its parts are prepared by now.
  *  2. After all have replied, each shard reports its last index again. All those parts were
  *     prepared at or before that index.

@@ -4,6 +4,7 @@
  * A range of a list or stream is a sequence of pages, which REMOVE_RANGE effects drop. The members
  * in a range of a sorted set are also scattered over the index by name. If the range is a
  * large part of the set, one scan of that index is faster than a search per member. */
+#include "base/mutation.h"
 #include "data/collection/batch.h"
 #include "data/collection/bulk.h"
 
@@ -188,7 +189,8 @@ bool bulk_should_scan_members(const struct elements *e, uint64_t n)
 static struct rank_bitmap mark_members_by_name(struct elements *e, uint64_t n,
                                                bulk_member_test *is_removed, const void *ctx)
 {
-    const uint64_t count = elements_count(e), end = n - e->call->view->mutants.member_not_removed;
+    const uint64_t count = elements_count(e),
+                   end = n - IS_MUTANT(e->call->view->mutant, member_kept);
     struct rank_bitmap m = {.first_rank = count - n, .bits = eval_scratch_buf(e->call)};
     struct tree_iter w;
     struct tree_element element;

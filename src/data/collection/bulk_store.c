@@ -2,6 +2,7 @@
 /* Gathers the result of a command, checks its size and stores it as a new collection. See
  * bulk.h. */
 #include "base/hash.h"
+#include "base/mutation.h"
 #include "data/collection/bulk.h"
 #include "data/collection/hash_order.h"
 #include "data/collection/zset.h"
@@ -350,7 +351,8 @@ static void gather_elements(struct result_set *g, struct elements *source)
     struct ordered_walk w;
     struct tree_element element;
 
-    ordered_walk_begin(&w, &source->c, g->call->view->mutants.copy_unordered ? ITEM_NONE : type, 0);
+    ordered_walk_begin(&w, &source->c,
+                       IS_MUTANT(g->call->view->mutant, copy_unordered) ? ITEM_NONE : type, 0);
     /* Field TTLs follow the fields in the tree, and are copied too. Expired fields are
      * copied with their TTLs. */
     uint64_t n = collection_count(&source->c, type) + source->c.ttls.count;

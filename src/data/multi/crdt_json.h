@@ -10,7 +10,7 @@
  * An edit never writes the containers around it. So an edit inside a concurrently deleted container
  * leaves an "orphan": an element that no path reaches. A container is "detached" if its header
  * exists but its node does not, or has another kind. A delete leaves the headers in place, because
- * the path of an orphan is computed from them. shard/multi/json/site_json_orphans.c reports and
+ * the path of an orphan is computed from them. shard/multi/site_json_orphans.c reports and
  * removes the orphans and the detached headers.
  *
  *  D1  The document exists only if its root has a version.

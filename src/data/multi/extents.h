@@ -17,7 +17,7 @@
  * A replica that has replaced a version may still receive a concurrent change of that version. So
  * the chunks of an unused extent stay until all replicas have the replacing write. The cleanup time
  * of the marker schedules their removal, which each replica makes by itself. Writers remove
- * some extents earlier (shard/multi/string/site_private_extents.h). */
+ * some extents earlier (shard/multi/site_private_extents.h). */
 #pragma once
 
 #include "data/multi/crdt_collection.h"

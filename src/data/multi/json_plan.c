@@ -383,7 +383,7 @@ static bool replace_elements(struct planner *p, struct array_comparison *c, size
 }
 
 /* Prepares the changes of an array that keeps some elements. The header is written first, so that a
- * receiving replica can still read its own array (shard/multi/json/site_json_arrays.c). */
+ * receiving replica can still read its own array (shard/multi/site_json_arrays.c). */
 static void begin_changes(struct planner *p, struct array_comparison *c, const size_t *matches)
 {
     const struct json_prefix prefix = json_node_prefix(&c->pair->old);

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Defines the operations that split a stored collection into parts for a backup. Each part is a
- * complete DUMP payload (dump.h). store/disk/export_dump.c calls the operations. */
+ * complete DUMP payload (dump.h). store/readers/export_dump.c calls the operations. */
 #pragma once
 
 #include "data/rdb/stream_dump.h"

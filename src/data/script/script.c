@@ -4,6 +4,7 @@
 
 #include <lauxlib.h>
 
+#include "base/mutation.h"
 #include "base/text.h"
 #include "data/script/function.h"
 
@@ -104,7 +105,7 @@ static void reply_with_failure(struct script_run *r)
                          : "ERR the script was stopped, and nothing is applied",
                      (int)why.len, (const char *)why.at);
     } else {
-        if (call->view->mutants.script_undone) *call->aborted = true;
+        if (IS_MUTANT(call->view->mutant, script_undone)) *call->aborted = true;
         /* on_script_error() normally formats the error text. The text is empty if Lua ran out of
          * memory before on_script_error() could run. */
         if (r->error.len == 0) buf_putf(&r->error, "ERR %.*s", (int)why.len, (const char *)why.at);

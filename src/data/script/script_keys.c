@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Implements KEYS, SCAN, DBSIZE and RANDOMKEY inside a script.
  *
- * For a client, src/route/fanout.c sends these commands to every shard and combines the
+ * For a client, src/route/fanout/fanout.c sends these commands to every shard and combines the
  * replies. A script has only its own shard. The view decides whether that shard is
  * sufficient, and this file turns the shard's partial replies into the replies of
  * Redis. */

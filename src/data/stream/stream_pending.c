@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Implements XACK, XPENDING, XCLAIM and XAUTOCLAIM. These commands work on pending
  * entries, which have been delivered to a consumer but not acknowledged. */
+#include "base/mutation.h"
 #include "data/stream/stream.h"
 
 struct stream_key stream_pending_key(const struct stream *s, struct stream_id id)
@@ -278,7 +279,7 @@ static void claim_listed_ids(struct stream *s)
     while (end < call->n_args && stream_id_parse(call->args[end], &id))
         end++;
     if (!begin_claim(call, &c) || !parse_xclaim_options(call, end, &c)) return;
-    c.force |= call->view->mutants.stream_revives;
+    c.force |= IS_MUTANT(call->view->mutant, stream_revives);
     for (uint32_t i = 5; i < end && stream_id_parse(call->args[i], &id); i++)
         claim_entry(s, &c, id);
     if (finish_claim(s, &c, start) && stream_id_less(s->group.last_delivered_id, c.last_id)) {

@@ -2,6 +2,7 @@
 /* Implements XREAD and XREADGROUP. A reply that reaches the size limit ends early, as if
  * COUNT were smaller. An error would be wrong there, because entries that are already
  * marked as delivered must reach their consumer. */
+#include "base/mutation.h"
 #include "data/stream/stream.h"
 
 struct xread_state {
@@ -375,7 +376,7 @@ uint64_t stream_count_servable(const struct command_call *call, const struct wai
         n = count_entries_after(&s, STREAM_ID_MIN) > 0 ? BLOCKING_SERVE_ALL : 0;
     else if (stream_id_parse(d->group_or_id, &seen) && count_entries_after(&s, seen) > 0)
         n = BLOCKING_SERVE_ALL;
-    if (n == 1 && has_waited && call->view->mutants.stream_sleeps) n = 0;
+    if (n == 1 && has_waited && IS_MUTANT(call->view->mutant, stream_sleeps)) n = 0;
     stream_close(&s);
     return n;
 }

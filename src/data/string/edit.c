@@ -4,6 +4,7 @@
 #include "data/string/edit.h"
 
 #include "base/minmax.h"
+#include "base/mutation.h"
 #include "data/string/chunks.h"
 
 enum {
@@ -140,7 +141,7 @@ static void split_into_chunks(struct string_edit *e)
     string_read_zero_padded(call, &e->old, 0, e->stored_len > 0 ? e->stored_len : 1, &value);
     eval_delete_key(call, call->args[1], ITEM_STRING);
     e->stored_len = 0;
-    if (call->view->mutants.chunks_half_cut && value.len > CHUNK_BYTES)
+    if (IS_MUTANT(call->view->mutant, chunks_half_cut) && value.len > CHUNK_BYTES)
         value.len -= value.len % CHUNK_BYTES;
     string_edit_write(e, 0, buf_bytes(&value));
     if (e->old.expires_at_ms != 0) eval_set_expiry(call, call->args[1], e->old.expires_at_ms);

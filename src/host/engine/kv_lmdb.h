@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Reads and writes the file data.mdb, in which releases up to 0.3 kept the store. This engine
- * implements only the part of kv.h that a copy needs (store/disk/engine_copy.h), for one thread. */
+ * implements only the part of kv.h that a copy needs (store/salvage/engine_copy.h), for one thread. */
 #pragma once
 
 #include "store/disk/kv.h"

@@ -17,7 +17,7 @@ enum { KV_ROCKSDB_PATH_MAX = 4300, KV_ROCKSDB_FILES_MIN = 64 };
 enum kv_rocksdb_mode {
     ROCKSDB_SERVE = 0, /* For a server. The database must exist. */
     ROCKSDB_CREATE,    /* Like ROCKSDB_SERVE, but creates a missing database. */
-    /* Creates or opens the destination of a copy (store/disk/engine_copy.h), which ends with
+    /* Creates or opens the destination of a copy (store/salvage/engine_copy.h), which ends with
      * kv_rocksdb_finish_copy(). */
     ROCKSDB_COPY_TARGET,
     ROCKSDB_INSPECT, /* Changes no file, and opens even if some files are corrupt. */

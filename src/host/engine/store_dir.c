@@ -18,8 +18,8 @@
 #include "host/os/clock.h"
 #include "host/os/memory.h"
 #include "server/server.h"
-#include "store/disk/engine_copy.h"
 #include "store/lost_ranges.h"
+#include "store/salvage/engine_copy.h"
 
 enum {
     COPY_STEP_BYTES = 16 << 20,

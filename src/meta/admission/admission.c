@@ -48,10 +48,11 @@ const struct obstacle_text *obstacle_text(enum obstacle kind)
 
 uint64_t admission_key_bytes(const struct key_shape *key, enum policy_mode mode)
 {
-    return data_size_of_key(key->name_bytes,
-                            item_is_string(key->type)
-                                ? key->string_bytes
-                                : size_estimate_bytes(&key->elements, mode == MODE_MULTI));
+    return data_size_of_key(
+        key->name_bytes,
+        item_is_string(key->type)
+            ? key->string_bytes
+            : size_estimate_bytes(&key->elements, policy_mode_has(mode, CAPABILITY_MERGES_WRITES)));
 }
 
 enum obstacle admission_key_obstacle(const struct key_shape *key, enum policy_mode mode)
@@ -59,9 +60,10 @@ enum obstacle admission_key_obstacle(const struct key_shape *key, enum policy_mo
     const struct size_estimate *z = &key->elements;
 
     if (item_is_string(key->type)) return OBSTACLE_NONE;
-    if (mode == MODE_MULTI && z->longest_element_bytes > CRDT_COLLECTION_ELEMENT_MAX)
+    if (policy_mode_has(mode, CAPABILITY_MERGES_WRITES) &&
+        z->longest_element_bytes > CRDT_COLLECTION_ELEMENT_MAX)
         return OBSTACLE_LARGE_ELEMENT;
-    if (mode != MODE_PAXOS) return OBSTACLE_NONE;
+    if (policy_mode_has(mode, CAPABILITY_LARGE_COLLECTIONS)) return OBSTACLE_NONE;
     if (key->type == ITEM_STREAM) return OBSTACLE_STREAM;
     /* shard/paxos/acceptor_collection.c counts the key's name once for each element. */
     const uint64_t bytes = z->element_bytes + z->n_elements * key->name_bytes;

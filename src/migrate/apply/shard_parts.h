@@ -18,7 +18,7 @@
  *      new master may lack those commands. The same holds if a shard has keys but no position.
  *
  * One replica executes all of a shard's parts, and replies when a second one has them
- * (shard/multi/site_mirror.h). */
+ * (shard/multi/replication/site_mirror.h). */
 #pragma once
 
 #include "migrate/apply/apply_state.h"

@@ -84,8 +84,8 @@ static void decide_row(struct rounds *r, struct key_row *row)
                                                : key_row_difference(row);
 
     row->has_changed |= r->c->watch != NULL && !r->keys.is_frozen;
-    if (MUTATED(tool_mutant == MUTANT_compare_counts_in_flight)) row->has_changed = false;
-    if (MUTATED(tool_mutant == MUTANT_compare_ignores_values) && difference == KEY_VALUE_DIFFERS)
+    if (IS_MUTANT(tool_mutant, compare_counts_in_flight)) row->has_changed = false;
+    if (IS_MUTANT(tool_mutant, compare_ignores_values) && difference == KEY_VALUE_DIFFERS)
         row->has_changed = true;
     if (difference != KEY_EQUAL && !row->has_changed) row->n_mismatches++;
     row->is_decided = difference == KEY_EQUAL || row->n_mismatches == MISMATCHES_NEEDED;

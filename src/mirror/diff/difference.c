@@ -39,7 +39,7 @@ static void select_needed_runs(struct search *x, struct scan *s)
         if (b != BUCKET_NONE && x->request->skips_keys) continue;
         if (b != BUCKET_NONE && !x->is_seen[b] &&
             (x->sums[b] == s->runs[i].hash ||
-             (MUTATED(tool_mutant == MUTANT_difference_ignores_hash) && x->sums[b] != 0)))
+             (IS_MUTANT(tool_mutant, difference_ignores_hash) && x->sums[b] != 0)))
             x->is_replaced[b] = false;
         else
             scan_select_run(s, i);
@@ -160,8 +160,7 @@ static void plan_deletes(struct search *x, struct buf *effects)
         if (key_row_difference(row) == KEY_EQUAL) continue;
         x->out->n_keys++;
         if (row->sides[SIDE_TARGET].exists &&
-            (row->sides[SIDE_SOURCE].exists ||
-             !MUTATED(tool_mutant == MUTANT_difference_keeps_keys)))
+            (row->sides[SIDE_SOURCE].exists || !IS_MUTANT(tool_mutant, difference_keeps_keys)))
             effect_encode(effects, &(struct effect){.kind = EFFECT_DELETE, .key = row->key});
         if (effects->len >= PLAN_PIECE_BYTES) add_to_plan(&x->out->deletes, op, effects);
     }

@@ -138,7 +138,7 @@ static struct completeness find_completeness(const struct session *s, int64_t ti
 {
     struct completeness result = {.time_ms = time_ms};
 
-    if (MUTATED(tool_mutant == MUTANT_standby_reports_cut)) return result;
+    if (IS_MUTANT(tool_mutant, standby_reports_cut)) return result;
     for (struct dlist_link *l = s->queue.streams.first; l != NULL; l = l->next) {
         const struct cut_stream *cut = CUT_STREAM_OF(l);
         if (cut->has_states && cut_stream_exists(&s->queue, cut) &&
@@ -321,7 +321,7 @@ static enum mirror_result run_iteration(struct session *s, struct loop *l)
     /* A report without a problem ends the state `failing`, so it needs a stored cut. */
     if (clock_ms() >= l->report_due_ms &&
         (l->heartbeat_time_ms != 0 || s->problem[0] != 0 || session_has_copying_keyspace(s)) &&
-        !MUTATED(tool_mutant == MUTANT_standby_unreported)) {
+        !IS_MUTANT(tool_mutant, standby_unreported)) {
         update_verifier(s);
         session_report(s, session_oldest_cut(s));
         l->report_due_ms = clock_ms() + HEARTBEAT_MS;

@@ -216,7 +216,7 @@ enum mirror_result journal_finish(struct journal *j)
 {
     enum mirror_result result = MIRROR_OK;
 
-    if (MUTATED(tool_mutant == MUTANT_journal_abandoned) && (uint32_t)j->last_stamp == 0)
+    if (IS_MUTANT(tool_mutant, journal_abandoned) && (uint32_t)j->last_stamp == 0)
         return journal_discard(j);
     while (result == MIRROR_OK && j->head.state == RECORD_IN_JOURNAL)
         result = run_next_step(j);
@@ -256,7 +256,7 @@ static enum mirror_result commit_journal(struct journal *j, struct bytes records
     for (struct cursor in = cursor_of(records); result == MIRROR_OK && plan_next(&in, &op);) {
         result = target_get(j->target, op.keyspace, &k);
         op.payload = (struct bytes){(const uint8_t[]){RECORD_IN_JOURNAL}, 1};
-        if (result == MIRROR_OK && k->exists && !MUTATED(tool_mutant == MUTANT_journal_unmarked))
+        if (result == MIRROR_OK && k->exists && !IS_MUTANT(tool_mutant, journal_unmarked))
             plan_add(&marks, &op);
     }
     if (result == MIRROR_OK) result = stage_pages(j);
@@ -285,8 +285,7 @@ enum mirror_result journal_apply(struct journal *j, struct bytes records)
     enum mirror_result result = MIRROR_OK;
     size_t len = 0;
 
-    if (MUTATED(tool_mutant == MUTANT_standby_record_late))
-        result = apply_separately(j, j->plan.len);
+    if (IS_MUTANT(tool_mutant, standby_record_late)) result = apply_separately(j, j->plan.len);
     buf_put(&j->plan, records.at, records.len);
     if (result == MIRROR_OK && j->head.size == 0)
         result = transaction_measure(j, buf_bytes(&j->plan), &len);

@@ -396,9 +396,8 @@ enum mirror_result promote_keyspaces(struct target *t, const struct arg_list *na
                           .checks_sizes = !is_switchover,
                           .session = (uint32_t)entropy_u64() | 1};
     const struct target_keyspace *k;
-    enum mirror_result result = MUTATED(tool_mutant == MUTANT_promotion_unfenced)
-                                    ? reload_keyspaces(&p)
-                                    : fence_mirrors(&p);
+    enum mirror_result result = IS_MUTANT(tool_mutant, promotion_unfenced) ? reload_keyspaces(&p)
+                                                                           : fence_mirrors(&p);
 
     if (result == MIRROR_OK && prints && count_mirrors(&p) == 0)
         printf("nothing to promote: no keyspace has MIRROR yes\n");

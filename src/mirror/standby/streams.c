@@ -246,7 +246,7 @@ static void update_stream(struct session *s, struct followed_stream *stream)
     stream->cut.closed_ms = source == NULL || source->snapshot_ms == INT64_MAX
                                 ? INT64_MAX
                                 : cluster_feed_closed_time(&s->feed, source);
-    if (MUTATED(tool_mutant == MUTANT_standby_ignores_closed))
+    if (IS_MUTANT(tool_mutant, standby_ignores_closed))
         stream->cut.closed_ms = max_i64(stream->cut.closed_ms, s->queue.catalog->closed_ms);
     if (source != NULL) stream->epoch = source->feed->epoch;
 }

@@ -43,9 +43,9 @@ static bool is_dropped_by_mutant(const struct effect *e)
 {
     const uint8_t kind = (e->flags & EFFECT_SYSTEM) != 0 && e->key.len > 0 ? e->key.at[0] : 0;
 
-    return (MUTATED(tool_mutant == MUTANT_standby_drops_locks) && kind == SYSTEM_LOCK) ||
-           (MUTATED(tool_mutant == MUTANT_standby_drops_tokens) && kind == SYSTEM_FENCING_TOKEN) ||
-           (MUTATED(tool_mutant == MUTANT_standby_drops_request_ids) && kind == SYSTEM_DEDUP);
+    return (IS_MUTANT(tool_mutant, standby_drops_locks) && kind == SYSTEM_LOCK) ||
+           (IS_MUTANT(tool_mutant, standby_drops_tokens) && kind == SYSTEM_FENCING_TOKEN) ||
+           (IS_MUTANT(tool_mutant, standby_drops_request_ids) && kind == SYSTEM_DEDUP);
 }
 
 void transaction_route(struct target_keyspace *k, const struct operation *op)
@@ -336,7 +336,7 @@ static enum mirror_result build_attempt(struct attempt *a)
     struct operation op;
 
     pipeline_select(a->t, &a->multi, a->j->home->database);
-    if (!MUTATED(tool_mutant == MUTANT_standby_splits_cut))
+    if (!IS_MUTANT(tool_mutant, standby_splits_cut))
         pipeline_add(&a->multi, WORDS(BYTES_OF("MULTI")));
     add_head_and_pages(a);
     enum mirror_result result = add_parts(a);
@@ -351,7 +351,7 @@ static enum mirror_result build_attempt(struct attempt *a)
     }
     for (uint64_t at = 0; (k = target_next(a->t, &at)) != NULL;)
         if (k->is_touched && k->next_stored.len == 0) add_keyspace(a, k, NULL);
-    if (!MUTATED(tool_mutant == MUTANT_standby_splits_cut))
+    if (!IS_MUTANT(tool_mutant, standby_splits_cut))
         pipeline_add(&a->multi, WORDS(BYTES_OF("EXEC")));
     return MIRROR_OK;
 }

@@ -257,8 +257,10 @@ static uint64_t choose_writer_id(const struct causal *c)
 {
     if (c->writer != 0) return c->writer;
     if (can_reuse_writer(c)) return c->last_writer;
-    return MUTATED(c->config.bug_new_writer) && c->last_writer != 0 ? c->last_writer
-                                                                    : c->new_writer;
+    return IS_MUTANT(c->config.mutant, sites_new_writer, sole_site_reuses_writer) &&
+                   c->last_writer != 0
+               ? c->last_writer
+               : c->new_writer;
 }
 
 void causal_require_new_writer(struct causal *c)
@@ -278,7 +280,8 @@ void causal_next_stamp(struct causal *c, struct wall_time wall, struct stamp *ou
         .n_changes = 1,
         /* The new write's timestamp must exceed every timestamp that this replica has
          * seen, even if the wall clock is behind (M5 in tests/model/README.md). */
-        .time = wall_us > after || MUTATED(c->config.bug_later_time) ? wall_us : after + 1,
+        .time = wall_us > after || IS_MUTANT(c->config.mutant, sites_later_time) ? wall_us
+                                                                                 : after + 1,
         .deps = c->next_deps.at,
         .n_deps = c->next_deps.n,
     };
@@ -316,8 +319,9 @@ void causal_on_logged(struct causal *c, struct log_index index, const struct sta
     const struct dot last = stamp_last_dot(s);
 
     check(index.v > c->last.v);
-    check(version_vector_is_next(&c->vector, s->dot) || MUTATED(c->config.bug_no_holes) ||
-          MUTATED(c->config.bug_new_writer));
+    check(version_vector_is_next(&c->vector, s->dot) ||
+          IS_MUTANT(c->config.mutant, sites_no_holes) ||
+          IS_MUTANT(c->config.mutant, sites_new_writer, sole_site_reuses_writer));
     c->last = index;
     c->stamped.n = 0;
     if (s->time > c->max_timestamp) c->max_timestamp = s->time;
@@ -454,7 +458,8 @@ void causal_end_iteration(struct causal *c, struct instant now, struct wall_time
         struct causal_peer *p = &c->peers[i];
         update_lag(&p->outbound_lag, &c->durable_vector, &p->vector, now);
         update_lag(&p->inbound_lag, &p->vector,
-                   MUTATED(c->config.bug_requests_buffered) ? &c->vector : &c->scratch, now);
+                   IS_MUTANT(c->config.mutant, sites_asks_buffered) ? &c->vector : &c->scratch,
+                   now);
         causal_age_update(&p->age, &p->vector, &c->vector, now);
         causal_progress_advance(c, p, wall);
     }

@@ -144,13 +144,7 @@ struct causal_config {
      * entries. May be NULL. */
     bool (*may_send)(void *ctx, struct server_id peer);
     void *ctx;
-
-    /* Mutants: each flag deliberately breaks one rule, so that the simulator can be shown
-     * to detect the bug. All are false in production. */
-    bool bug_new_writer, bug_no_holes, bug_causal_order, bug_later_time, bug_stable_skips_peers,
-        bug_stable_skips_arrival, bug_stable_skips_clocks, bug_same_members, bug_same_incarnation,
-        bug_removed, bug_before_durable, bug_window, bug_requests_buffered, bug_relay_nothing,
-        bug_relay_unused, bug_relay_dead, bug_relay_stalled;
+    const char *mutant; /* See base/mutation.h. */
 };
 
 struct causal;

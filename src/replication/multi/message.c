@@ -158,7 +158,7 @@ static void on_peer_restart(struct causal *c, struct causal_peer *p, uint64_t in
     p->is_compacted = false;
     p->cursor_state = CAUSAL_CURSOR_AWAITS_STATUS;
     causal_discard_buffered(c, p->id);
-    if (!MUTATED(c->config.bug_same_incarnation)) c->candidate.is_set = false;
+    if (!IS_MUTANT(c->config.mutant, sites_same_incarnation)) c->candidate.is_set = false;
     for (uint32_t i = 0; i < c->n_peers; i++)
         c->peers[i].must_send_status = true;
 }
@@ -386,7 +386,7 @@ bool causal_receive(struct causal *c, struct server_id from, struct bytes body, 
      * tombstones that have already been removed, and would then bring back deleted keys
      * (M13 in tests/model/README.md). */
     if (p == NULL)
-        return !MUTATED(c->config.bug_removed) || kind != CAUSAL_MSG_ENTRIES ||
+        return !IS_MUTANT(c->config.mutant, sites_removed) || kind != CAUSAL_MSG_ENTRIES ||
                causal_handle_entries(c, NULL, &in, block, wall);
     if (p->absent_in_version != 0 && kind != CAUSAL_MSG_STATUS && kind != CAUSAL_MSG_WINDOW)
         return true;

@@ -18,9 +18,9 @@
  * tests/model/README.md). */
 static bool is_deliverable(const struct causal *c, const struct stamp *s)
 {
-    if (!MUTATED(c->config.bug_no_holes) && !version_vector_is_next(&c->vector, s->dot))
+    if (!IS_MUTANT(c->config.mutant, sites_no_holes) && !version_vector_is_next(&c->vector, s->dot))
         return false;
-    for (uint32_t i = 0; i < s->n_deps && !MUTATED(c->config.bug_causal_order); i++)
+    for (uint32_t i = 0; i < s->n_deps && !IS_MUTANT(c->config.mutant, sites_causal_order); i++)
         if (!version_vector_includes(&c->vector, s->deps[i])) return false;
     return true;
 }

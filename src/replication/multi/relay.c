@@ -65,7 +65,7 @@ static bool is_stalled(struct causal *c)
     const bool by_caller = has_waited_too_long(c, c->has_declined && c->buffered.count > 0,
                                                &c->declined_since);
 
-    return (by_disk || by_caller) && !MUTATED(c->config.bug_relay_stalled);
+    return (by_disk || by_caller) && !IS_MUTANT(c->config.mutant, relay_stalled);
 }
 
 /* Returns true if this site has every entry that a connected nearby site has reported. */
@@ -100,10 +100,11 @@ static struct server_id choose_relay(const struct causal *c, const struct causal
 {
     struct server_id best = {0};
 
-    for (uint32_t i = 0; i < c->n_peers && !MUTATED(c->config.bug_relay_unused); i++) {
+    for (uint32_t i = 0; i < c->n_peers && !IS_MUTANT(c->config.mutant, relay_unused); i++) {
         const struct causal_peer *p = &c->peers[i];
         if (p->is_distant || !has_server(&p->offers, writer->id)) continue;
-        if (p->cursor_state == CAUSAL_CURSOR_AWAITS_STATUS && !MUTATED(c->config.bug_relay_dead))
+        if (p->cursor_state == CAUSAL_CURSOR_AWAITS_STATUS &&
+            !IS_MUTANT(c->config.mutant, relay_dead))
             continue;
         if (writer->is_offered && p->id.v > c->config.self.v) continue;
         if (best.v == 0 || p->id.v < best.v) best = p->id;
@@ -210,5 +211,6 @@ bool causal_should_send_to(const struct causal *c, const struct causal_peer *p, 
 
     if (c->now.ns < p->resend_until.ns) return true;
     if (server.v == c->config.self.v) return !p->has_relay;
-    return p->wants.n > 0 && has_server(&p->wants, server) && !MUTATED(c->config.bug_relay_nothing);
+    return p->wants.n > 0 && has_server(&p->wants, server) &&
+           !IS_MUTANT(c->config.mutant, relay_nothing);
 }

@@ -59,8 +59,9 @@ static uint64_t effective_window(const struct causal *c, const struct causal_pee
 {
     const uint64_t max_bytes = c->config.in_flight_bytes_max;
 
-    return p->window == 0 || p->window > max_bytes || MUTATED(c->config.bug_window) ? max_bytes
-                                                                                    : p->window;
+    return p->window == 0 || p->window > max_bytes || IS_MUTANT(c->config.mutant, sites_window)
+               ? max_bytes
+               : p->window;
 }
 
 /* Returns how many more bytes fit into the window of peer `p`. */
@@ -235,7 +236,8 @@ static bool skip_span_or_load(struct causal *c, const struct causal_peer *p,
  * can be sent right away. */
 static bool fill_message(struct causal *c, const struct causal_peer *p, struct entries_msg *msg)
 {
-    const struct log_index upto = MUTATED(c->config.bug_before_durable) ? c->last : c->durable;
+    const struct log_index upto = IS_MUTANT(c->config.mutant, sites_before_durable) ? c->last
+                                                                                    : c->durable;
     const struct log_index end = {msg->from.v + ENTRIES_PER_ITERATION};
 
     while (msg->next.v <= upto.v) {

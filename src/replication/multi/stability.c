@@ -66,13 +66,14 @@ void causal_stability_on_status(struct causal *c, struct causal_peer *p, int64_t
     /* Ignore the status of a peer with another member list when deciding whether
      * tombstones can be removed. That peer may still accept old writes from a removed
      * replica (M13 in tests/model/README.md). */
-    if (p->members_version != c->members_version && !MUTATED(config->bug_same_members)) return;
+    if (p->members_version != c->members_version && !IS_MUTANT(config->mutant, sites_same_members))
+        return;
     if (!c->is_ready)
         set_catch_up_target(c);
     else if (p->incarnation_sum == causal_incarnation_sum(c) &&
-             (clock > m->clock || MUTATED(config->bug_stable_skips_clocks)) &&
+             (clock > m->clock || IS_MUTANT(config->mutant, sites_settled_clocks)) &&
              (version_vector_covers(&c->scratch, &m->vector) ||
-              MUTATED(config->bug_stable_skips_peers)))
+              IS_MUTANT(config->mutant, sites_settled_there)))
         p->passed_candidate = true;
 }
 
@@ -129,7 +130,7 @@ bool causal_advance_stable_point(struct causal *c, struct wall_time wall, bool h
     m->is_confirmed = m->is_confirmed || try_confirm_candidate(c);
     if (!m->is_confirmed) return false;
     if (!version_vector_covers(&c->durable_vector, &m->vector) &&
-        !MUTATED(c->config.bug_stable_skips_arrival))
+        !IS_MUTANT(c->config.mutant, sites_settled_here))
         return false;
     c->stable = (struct stable_point){m->clock / 1000, m->index};
     m->is_set = false;

@@ -22,9 +22,9 @@ static void send_refused(struct paxos *p, const struct paxos_message *m, uint64_
 static bool refuse_if_outdated(struct paxos *p, const struct paxos_message *m, uint64_t round,
                                const struct paxos_slot *state)
 {
-    const bool is_old = m->epoch < p->epoch && paxos_rule_is_on(p, RULE_OLDER_EPOCH);
+    const bool is_old = m->epoch < p->epoch && !IS_MUTANT(p->config.mutant, paxos_older_epoch);
 
-    if (!is_old && (round >= state->latest.promised || !paxos_rule_is_on(p, RULE_PROMISE)))
+    if (!is_old && (round >= state->latest.promised || IS_MUTANT(p->config.mutant, paxos_promise)))
         return false;
     send_refused(p, m, round, state);
     return true;
@@ -153,7 +153,7 @@ static bool on_accept(struct paxos *p, const struct paxos_message *m, struct pax
         send_accepted(p, m, state, s.ballot);
         return true;
     }
-    if (!ballot_equal(state->latest.accepted, s.base) && paxos_rule_is_on(p, RULE_BASE)) {
+    if (!ballot_equal(state->latest.accepted, s.base) && !IS_MUTANT(p->config.mutant, paxos_base)) {
         /* If the state that this write builds on is still queued in the backlog, queue the write
          * after it. Otherwise request the whole state. */
         if (!paxos_try_postpone(p, m)) send_behind(p, m, s.ballot);
@@ -173,7 +173,7 @@ static bool on_fill(struct paxos *p, const struct paxos_message *m, struct paxos
 
     if (refuse_if_outdated(p, m, m->ballot.round, state)) return true;
     paxos_on_competing_round(p, state, m->ballot.round);
-    if (has_accepted_write(state, m->ballot) && paxos_rule_is_on(p, RULE_NEVER_BACK)) {
+    if (has_accepted_write(state, m->ballot) && !IS_MUTANT(p->config.mutant, paxos_never_back)) {
         send_accepted(p, m, state, m->ballot);
         return true;
     }
@@ -192,7 +192,7 @@ static void on_read(struct paxos *p, const struct paxos_message *m, const struct
     struct paxos_message reply = {.kind = PAXOS_MSG_READ_REPLY, .slot = m->slot, .round = m->round};
 
     const bool same_round = state->latest.accepted.round == m->promised ||
-                            !paxos_rule_is_on(p, RULE_SAME_ROUND);
+                            IS_MUTANT(p->config.mutant, paxos_same_round);
     reply.agrees = m->epoch >= p->epoch && same_round && paxos_may_confirm_read(p, state) &&
                    p->config.log->versions_match(p->config.ctx, m->slot, m->body);
     if (reply.agrees) {

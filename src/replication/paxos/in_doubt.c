@@ -74,7 +74,7 @@ void paxos_in_doubt_begin(struct paxos *p, struct paxos_slot *state)
     struct paxos_proposer *proposer = state->proposer;
 
     if (proposer == NULL || proposer->writes == NULL || state->in_doubt != NULL ||
-        !paxos_rule_is_on(p, RULE_IN_DOUBT))
+        IS_MUTANT(p->config.mutant, paxos_in_doubt))
         return;
     struct paxos_in_doubt *d = state->in_doubt = mem_alloc_zeroed(p->mem, sizeof *d);
     d->slot = state;
@@ -151,7 +151,8 @@ static void advance_noop_write(struct paxos *p, struct paxos_in_doubt *d)
 
     if (d->noop_ticket != 0) {
         const enum paxos_outcome outcome = paxos_ticket_outcome(p, d->noop_ticket);
-        d->is_noop_chosen = outcome == PAXOS_AGREED || !paxos_rule_is_on(p, RULE_ANCESTRY_CHOSEN);
+        d->is_noop_chosen = outcome == PAXOS_AGREED ||
+                            IS_MUTANT(p->config.mutant, paxos_ancestry_chosen);
         if (outcome == PAXOS_PENDING && !d->is_noop_chosen) return;
         paxos_ticket_release(p, d->noop_ticket);
         d->noop_ticket = 0;
@@ -186,8 +187,10 @@ static bool advance_in_doubt_writes(struct paxos *p, struct paxos_in_doubt *d)
     }
     while (d->writes != NULL) {
         const bool included = ancestor.round == d->round && ancestor.number >= d->writes->number;
-        complete_oldest_write(
-            p, d, included || !paxos_rule_is_on(p, RULE_ANCESTRY) ? PAXOS_AGREED : PAXOS_DISCARDED);
+        complete_oldest_write(p, d,
+                              included || IS_MUTANT(p->config.mutant, paxos_ancestry)
+                                  ? PAXOS_AGREED
+                                  : PAXOS_DISCARDED);
     }
     return false;
 }

@@ -214,7 +214,7 @@ static void send_durable_replies(struct paxos *p)
 
     for (uint32_t i = 0; i < p->n_pending_replies; i++) {
         const struct paxos_pending_reply *h = &p->pending_replies[i];
-        if (h->after.v > p->durable.v && paxos_rule_is_on(p, RULE_DISK_FIRST))
+        if (h->after.v > p->durable.v && !IS_MUTANT(p->config.mutant, paxos_disk_first))
             p->pending_replies[n_remaining++] = *h;
         else if (h->reply.kind == PAXOS_MSG_BALLOTS)
             paxos_send_ballots(p, paxos_member_index(p, h->to), h->reply);

@@ -133,14 +133,14 @@ uint32_t paxos_connected_members(const struct paxos *p)
 
 static bool has_more_than_half(const struct paxos *p, uint32_t set, uint32_t members)
 {
-    const int half_too = paxos_rule_is_on(p, RULE_MORE_THAN_HALF) ? 0 : 1;
+    const int half_too = !IS_MUTANT(p->config.mutant, paxos_more_than_half) ? 0 : 1;
 
     return 2 * __builtin_popcount(set & members) + half_too > __builtin_popcount(set);
 }
 
 bool paxos_is_quorum(const struct paxos *p, uint32_t members)
 {
-    const bool both = p->member_sets[1] != 0 && paxos_rule_is_on(p, RULE_BOTH_SETS);
+    const bool both = p->member_sets[1] != 0 && !IS_MUTANT(p->config.mutant, paxos_both_sets);
 
     return has_more_than_half(p, p->member_sets[0], members) &&
            (!both || has_more_than_half(p, p->member_sets[1], members));
@@ -333,7 +333,8 @@ static void append_unsynced_entry(struct paxos *p, const struct paxos_unsynced_e
 static void update_acceptor_state(const struct paxos *p, struct paxos_acceptor_state *k,
                                   const struct paxos_stamp *s, bool deletes)
 {
-    const bool promises = s->kind == PAXOS_PROMISE || paxos_rule_is_on(p, RULE_ACCEPT_PROMISES);
+    const bool promises = s->kind == PAXOS_PROMISE ||
+                          !IS_MUTANT(p->config.mutant, paxos_accept_promises);
 
     if (promises && s->ballot.round > k->promised) k->promised = s->ballot.round;
     if (s->kind == PAXOS_PROMISE) return;
@@ -456,7 +457,7 @@ void paxos_ticket_release(struct paxos *p, uint64_t ticket)
 
 void paxos_begin_iteration(struct paxos *p, const struct paxos_network *network, struct instant now)
 {
-    const uint64_t rtt_ns = paxos_rule_is_on(p, RULE_FOLLOWS_RTT) ? network->rtt_ns : 0;
+    const uint64_t rtt_ns = !IS_MUTANT(p->config.mutant, paxos_fixed_timers) ? network->rtt_ns : 0;
     const uint64_t window = rtt_window(WINDOW_MIN, WINDOW_PER_SECOND, rtt_ns);
 
     p->now = now;
@@ -553,7 +554,8 @@ struct ballot paxos_last_delete_ballot(const struct paxos *p, uint32_t slot)
 {
     const struct paxos_slot *state = hmap_find(&p->slots, slot);
 
-    if (state == NULL || !paxos_rule_is_on(p, RULE_LAST_DELETION)) return (struct ballot){0, 0};
+    if (state == NULL || IS_MUTANT(p->config.mutant, paxos_last_deletion))
+        return (struct ballot){0, 0};
     return state->latest.deleted;
 }
 

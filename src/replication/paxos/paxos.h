@@ -39,6 +39,7 @@
 #include "base/backpressure.h"
 #include "base/block.h"
 #include "replication/paxos/ballot.h"
+#include "replication/paxos/counts.h"
 
 enum { PAXOS_MEMBERS_MAX = 32, PAXOS_SLOTS = 16384 };
 
@@ -119,65 +120,6 @@ struct paxos_log {
 
 /* ---- the core ---- */
 
-/* Rules that tests and the simulator can disable, one at a time, to prove that
- * they detect the resulting bug. tests/model/paxos/rules.py describes each failure. */
-enum paxos_rule {
-    PAXOS_RULE_NONE = 0,
-    RULE_ROUND_ONCE,
-    RULE_NUMBER_GROWS,
-    RULE_DISK_FIRST,
-    RULE_OLDER_EPOCH,
-    RULE_PROMISE,
-    RULE_ACCEPT_PROMISES,
-    RULE_BASE,
-    RULE_NEVER_BACK,
-    RULE_NEW_BALLOT,
-    RULE_HIGHEST,
-    RULE_SAME_ROUND,
-    RULE_LAST_DELETION,
-    RULE_AGREED,
-    RULE_BOTH_SETS,
-    RULE_MORE_THAN_HALF,
-    /* A server that knows that the member list has changed, but does not have the new
-     * list yet, completes no reads. */
-    RULE_KNOWN_MEMBERS,
-    RULE_SURVEY_RECENT,
-    RULE_SURVEY_CHOSEN,
-    RULE_CENSUS_EMPTY,
-    /* A write that was pending when its owner was preempted succeeds only if the slot's later state
-     * includes it. */
-    RULE_ANCESTRY,
-    /* The state that decides the outcome of such a write must have been accepted by a majority. */
-    RULE_ANCESTRY_CHOSEN,
-    RULE_REFUSED_WRITE, /* An acceptor that has refused a write confirms no reads. */
-    RULE_FEED_RECENT,   /* The server catches up before it reads keys for a change feed. */
-    RULE_FEED_CHOSEN,   /* A change feed reports only states that a majority has had. */
-    RULE_FEED_EXACT,    /* A member that has skipped a reported state stops being a witness. */
-    /* The next rules give clients a definite result, fairness and speed. */
-    RULE_IN_DOUBT,     /* A preempted server finds out the outcome of its writes. */
-    RULE_REACQUIRES,   /* An owner repeats Phase 1 after a member has reconnected. */
-    RULE_RIVALS,       /* Phase 1 waits for the servers that may have pending writes. */
-    RULE_ROUND_ROBIN,  /* Waiting servers take turns owning a hash slot. */
-    RULE_FOLLOWS_RTT,  /* The timers grow with the round-trip time. */
-    RULE_READ_REPAIRS, /* A failed read of an idle hash slot fetches the slot. */
-    /* Background work (a sweep) waits longer than a client request before it preempts a slot's
-     * owner. */
-    RULE_SWEEP_WAITS,
-    /* The code for the remaining rules is in src/shard/paxos. */
-    RULE_SWEEP,
-    RULE_SWEEP_WRITES,
-    RULE_EXPIRY_AGREED,
-    /* A change to an element of a collection changes the version of the collection's key. */
-    RULE_ELEMENT_VERSION,
-    /* A collection that arrives in a copy of a hash slot replaces the local collection. */
-    RULE_STATE_REPLACES,
-    RULE_CATCH_UP,          /* A replica catches up before it serves a backup. */
-    RULE_FEED_WHOLE_WRITES, /* A hash slot that the feed reads again includes its newer keys. */
-    RULE_FEED_READ_TIME,    /* A feed entry's commit time is not before the read of its keys. */
-    RULE_RESYNC,            /* A replica fetches missed writes after a member has connected. */
-    PAXOS_RULE_END,
-};
-
 struct paxos_config {
     struct mem *mem;
     struct server_id self;
@@ -195,7 +137,7 @@ struct paxos_config {
     /* For tests: acquire a hash slot without first asking its owner to finish pending
      * writes. */
     bool always_preempts;
-    enum paxos_rule disabled_rule; /* PAXOS_RULE_NONE in production. */
+    const char *mutant; /* See base/mutation.h. */
 };
 
 struct paxos;
@@ -417,22 +359,6 @@ uint32_t paxos_get_stable_members(const struct paxos *p, struct server_id ids[PA
  * serves as the version of every absent key, so no tombstones are needed. */
 struct ballot paxos_last_delete_ballot(const struct paxos *p, uint32_t slot);
 
-/* Counters since the core was created. */
-struct paxos_counts {
-    /* Number of times that this server acquired a hash slot by Paxos Phase 1. */
-    uint64_t slots_acquired;
-    /* Number of times that this server lost a hash slot to another proposer, either while
-     * trying to acquire the slot or shortly after acquiring it. */
-    uint64_t ballot_conflicts;
-    /* Numbers of writes and of reads that a majority has confirmed. */
-    uint64_t writes, reads;
-    /* Number of network round trips used for confirmed writes and for acquiring hash
-     * slots. */
-    uint64_t round_trips;
-    /* Number of local reads that no majority confirmed, so that the caller had to
-     * evaluate them again. */
-    uint64_t read_retries;
-};
 struct paxos_info {
     struct paxos_counts counts;
     /* Number of times in the last minute that this server lost a hash slot to a competing

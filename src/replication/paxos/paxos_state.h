@@ -360,12 +360,6 @@ struct paxos {
     struct minute_counter ballot_conflicts;
 };
 
-/* Returns true unless a test has disabled `rule`. */
-static inline bool paxos_rule_is_on(const struct paxos *p, enum paxos_rule rule)
-{
-    return LIKELY(!MUTATED(p->config.disabled_rule == rule));
-}
-
 /* Returns the set that contains only the member at this position. */
 static inline uint32_t member_bit(uint32_t member)
 {
@@ -379,7 +373,7 @@ static inline uint32_t member_bit(uint32_t member)
 static inline bool paxos_may_confirm_read(const struct paxos *p, const struct paxos_slot *state)
 {
     return ballot_compare(state->latest.accepted, state->refused) >= 0 ||
-           !paxos_rule_is_on(p, RULE_REFUSED_WRITE);
+           IS_MUTANT(p->config.mutant, paxos_refused_write);
 }
 
 /* Sets the proposer's timer to expire after `ns`. */

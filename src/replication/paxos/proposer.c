@@ -155,8 +155,9 @@ static void send_prepare(struct paxos *p, const struct paxos_proposer *proposer)
  * random number of rounds makes that unlikely. */
 static uint64_t choose_round(struct paxos *p, struct paxos_slot *state)
 {
-    const uint64_t promised = paxos_rule_is_on(p, RULE_ROUND_ONCE) ? state->latest.promised
-                                                                   : state->latest.accepted.round;
+    const uint64_t promised = !IS_MUTANT(p->config.mutant, paxos_round_once)
+                                  ? state->latest.promised
+                                  : state->latest.accepted.round;
     uint64_t round = round_after(max_u64(state->highest_seen_round, promised), p->config.self);
 
     if (!state->has_proposed && p->config.round_gap_max > 0 && round != 0 &&
@@ -199,7 +200,7 @@ static bool may_have_missed_round(const struct paxos *p, const struct paxos_prop
 {
     return proposer != NULL && proposer->confirmed_connections != p->n_connections &&
            proposer->phase == PROPOSER_OWNER && proposer->writes == NULL &&
-           paxos_rule_is_on(p, RULE_REACQUIRES);
+           !IS_MUTANT(p->config.mutant, paxos_reacquires);
 }
 
 bool paxos_acquire_slot(struct paxos *p, struct paxos_slot *state, enum paxos_need need)
@@ -248,7 +249,7 @@ bool paxos_try_acquire_for_sweep(struct paxos *p, uint32_t slot, struct instant 
     const bool is_for_sweep = state->proposer == NULL || state->proposer->is_for_sweep;
     const bool owns = paxos_try_acquire(p, slot, now);
 
-    if (state->proposer != NULL && paxos_rule_is_on(p, RULE_SWEEP_WAITS))
+    if (state->proposer != NULL && !IS_MUTANT(p->config.mutant, paxos_sweep_preempts))
         state->proposer->is_for_sweep = is_for_sweep;
     return owns;
 }
@@ -303,7 +304,7 @@ static void try_complete_phase1(struct paxos *p, struct paxos_proposer *proposer
         paxos_awaits_rivals(p, proposer))
         return;
     if (ballot_equal(proposer->highest_ballot, proposer->slot->latest.accepted) ||
-        !paxos_rule_is_on(p, RULE_HIGHEST))
+        IS_MUTANT(p->config.mutant, paxos_highest))
         become_owner(p, proposer);
     else
         fetch_highest_state(p, proposer);
@@ -353,7 +354,7 @@ struct paxos_stamp paxos_next_stamp(const struct paxos *p, uint32_t slot)
     const struct paxos_slot *state = hmap_find(&p->slots, slot);
     const struct ballot base = state->latest.accepted;
     const uint64_t round = state->proposer->round;
-    const bool grows = paxos_rule_is_on(p, RULE_NUMBER_GROWS);
+    const bool grows = !IS_MUTANT(p->config.mutant, paxos_number_grows);
 
     return (struct paxos_stamp){
         .kind = PAXOS_WRITE,
@@ -402,7 +403,7 @@ static void on_fetched(struct paxos *p, const struct paxos_message *m,
         .kind = PAXOS_STATE,
         .epoch = p->epoch,
         .slot = m->slot,
-        .ballot = paxos_rule_is_on(p, RULE_NEW_BALLOT) ? first : proposer->highest_ballot,
+        .ballot = !IS_MUTANT(p->config.mutant, paxos_new_ballot) ? first : proposer->highest_ballot,
         .deleted = m->deleted};
 
     if (proposer->phase != PROPOSER_FETCHING || m->round != proposer->round ||
@@ -417,7 +418,7 @@ static void on_fetched(struct paxos *p, const struct paxos_message *m,
     case PAXOS_LOG_MALFORMED: return;
     }
     become_owner(p, proposer);
-    for (uint32_t i = 0; i < p->n_members && paxos_rule_is_on(p, RULE_NEW_BALLOT); i++)
+    for (uint32_t i = 0; i < p->n_members && !IS_MUTANT(p->config.mutant, paxos_new_ballot); i++)
         if (i != p->self) send_noop_accept(p, i, m->slot, first, proposer->highest_ballot);
 }
 
@@ -582,10 +583,10 @@ enum paxos_outcome paxos_try_complete_read(struct paxos *p, struct paxos_ticket 
 {
     enum paxos_outcome outcome = PAXOS_PENDING;
 
-    if (t->read_index.v <= p->durable.v || !paxos_rule_is_on(p, RULE_DISK_FIRST))
+    if (t->read_index.v <= p->durable.v || IS_MUTANT(p->config.mutant, paxos_disk_first))
         t->agree |= member_bit(p->self) & ~t->differ;
     if (paxos_is_quorum(p, t->agree) ||
-        (!paxos_rule_is_on(p, RULE_AGREED) && paxos_is_quorum(p, t->agree | t->differ)))
+        (IS_MUTANT(p->config.mutant, paxos_agreed) && paxos_is_quorum(p, t->agree | t->differ)))
         outcome = PAXOS_AGREED;
     else if (!can_read_reach_quorum(p, t))
         outcome = PAXOS_LOST;
@@ -612,7 +613,7 @@ uint64_t paxos_confirm_read(struct paxos *p, uint32_t slot, struct bytes key_ver
     t->prev_read = p->last_read;
     *(p->last_read != NULL ? &p->last_read->next_read : &p->reads) = t;
     p->last_read = t;
-    if (p->epoch_known != p->epoch && paxos_rule_is_on(p, RULE_KNOWN_MEMBERS)) {
+    if (p->epoch_known != p->epoch && !IS_MUTANT(p->config.mutant, paxos_known_members)) {
         paxos_ticket_complete(p, t, PAXOS_LOST);
         return t->id;
     }
@@ -631,7 +632,7 @@ static void on_read_reply(struct paxos *p, const struct paxos_message *m, struct
      * them into agreement. So start to fetch the latest state while the caller evaluates the read
      * again. */
     if (paxos_try_complete_read(p, t) == PAXOS_LOST && paxos_slot_is_idle(p, state) &&
-        paxos_rule_is_on(p, RULE_READ_REPAIRS) && paxos_acquire_slot(p, state, NEED_NONE))
+        !IS_MUTANT(p->config.mutant, paxos_late_repair) && paxos_acquire_slot(p, state, NEED_NONE))
         state->proposer->needs_read_repair = state->proposer->phase != PROPOSER_OWNER;
 }
 
@@ -646,7 +647,7 @@ bool paxos_handle_reply(struct paxos *p, const struct paxos_message *m)
         on_read_reply(p, m, state);
     else if (m->kind == PAXOS_MSG_REFUSED)
         on_refused(p, m, state);
-    else if (m->epoch != p->epoch && paxos_rule_is_on(p, RULE_OLDER_EPOCH))
+    else if (m->epoch != p->epoch && !IS_MUTANT(p->config.mutant, paxos_older_epoch))
         return true;
     else if (m->kind == PAXOS_MSG_HOLDER)
         paxos_on_holder_message(p, m, state);

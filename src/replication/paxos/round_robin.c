@@ -165,7 +165,7 @@ void paxos_observe_round(struct paxos *p, struct paxos_slot *state, uint64_t rou
 static void pass_slot_to_next_waiter(struct paxos *p, struct paxos_slot *state)
 {
     const uint32_t waiting = state->waiting & reachable_members(p);
-    uint32_t next = paxos_rule_is_on(p, RULE_ROUND_ROBIN) ? p->self : p->n_members - 1;
+    uint32_t next = !IS_MUTANT(p->config.mutant, paxos_unfair) ? p->self : p->n_members - 1;
 
     if (waiting == 0) return;
     do
@@ -368,7 +368,7 @@ bool paxos_awaits_rivals(struct paxos *p, const struct paxos_proposer *proposer)
 {
     const uint32_t awaited = proposer->rivals & ~proposer->stopped & reachable_members(p);
 
-    if (awaited == 0 || !p->has_turns || !paxos_rule_is_on(p, RULE_RIVALS)) return false;
+    if (awaited == 0 || !p->has_turns || IS_MUTANT(p->config.mutant, paxos_rivals)) return false;
     if (!is_reply_overdue(p, proposer) || proposer->n_retries < extra_resends(p, proposer))
         return true;
     mark_unresponsive(p, proposer, awaited);

@@ -157,7 +157,8 @@ uint64_t paxos_confirm_range_read(struct paxos *p, const struct paxos_range_read
     p->now = now;
     t->is_survey = true;
     t->read_index = p->last;
-    const bool caught_up = has_caught_up(p, read) || !paxos_rule_is_on(p, RULE_SURVEY_RECENT);
+    const bool caught_up = has_caught_up(p, read) ||
+                           IS_MUTANT(p->config.mutant, paxos_survey_recent);
     if (read->has_old_members && caught_up) {
         paxos_ticket_complete(p, t, PAXOS_AGREED);
         return t->id;
@@ -268,7 +269,7 @@ static bool is_read_state_chosen(const struct paxos *p, const struct paxos_surve
                                  const struct surveyed_slot *b)
 {
     return b->read.round == 0 || (v->ticket->is_resync && !is_only_here(p, b)) ||
-           !paxos_rule_is_on(p, RULE_SURVEY_CHOSEN) ||
+           IS_MUTANT(p->config.mutant, paxos_survey_chosen) ||
            paxos_is_quorum(p, b->holders | (v->compared & member_bit(p->self)));
 }
 
@@ -315,7 +316,7 @@ static enum paxos_outcome advance_census(struct paxos *p, struct paxos_survey *v
     memset(v->occupied, 0, PAXOS_SLOTS / 8);
     for (uint32_t i = v->range.first; i <= v->range.last; i++) {
         const bool elsewhere = v->slots[i - v->range.first].is_listed;
-        if (paxos_slot_has_state(p, i) || (elsewhere && paxos_rule_is_on(p, RULE_CENSUS_EMPTY)))
+        if (paxos_slot_has_state(p, i) || (elsewhere && !IS_MUTANT(p->config.mutant, paxos_census)))
             v->occupied[i / 8] |= (uint8_t)(1u << i % 8);
     }
     return PAXOS_AGREED;

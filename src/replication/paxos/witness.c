@@ -197,7 +197,7 @@ static void advance_listing(struct paxos *p, struct paxos_comparison *c)
 static bool needs_repair(const struct paxos *p, const struct compared_slot *s)
 {
     return s->needs_write || (ballot_compare(paxos_accepted_ballot(p, s->number), s->highest) < 0 &&
-                              paxos_rule_is_on(p, RULE_FEED_RECENT));
+                              !IS_MUTANT(p->config.mutant, paxos_feed_stale));
 }
 
 /* Returns true once the hash slot needs no further repair. */
@@ -336,7 +336,7 @@ bool paxos_on_history(struct paxos *p, const struct paxos_message *m)
         struct compared_slot *s = find_slot(c, slot);
         if (s == NULL || !s->is_read) continue;
         const bool may_have_skipped = ballot_compare(copied, s->read) > 0 &&
-                                      paxos_rule_is_on(p, RULE_FEED_EXACT);
+                                      !IS_MUTANT(p->config.mutant, paxos_feed_skipped);
         if (!may_have_skipped &&
             (ballot_includes(accepted, s->read) || ballot_includes(previous, s->read)))
             s->holders |= sender;
@@ -426,7 +426,7 @@ static void check_confirmation(struct paxos *p, struct paxos_comparison *c)
     const bool has_all = are_chosen && (c->wanted & ~c->witnesses) == 0;
 
     c->must_check = false;
-    if (has_all || !paxos_rule_is_on(p, RULE_FEED_CHOSEN))
+    if (has_all || IS_MUTANT(p->config.mutant, paxos_feed_unchosen))
         enter_phase(p, c, PHASE_CONFIRMED);
     else if (p->now.ns >= c->deadline.ns)
         on_confirmation_overdue(p, c, are_chosen);

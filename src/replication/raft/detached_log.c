@@ -203,13 +203,13 @@ static bool set_base_term(struct raft *raft, const struct raft_anchor *a)
         if (!is_entry_at_base(raft, a)) return false;
         d->log.base_term = a->term;
     } else if (a->is_committed && raft_log_term(&d->log, a->index).v == a->term.v &&
-               !MUTATED(raft->settings.bug_attach_truncates)) {
+               !IS_MUTANT(raft->settings.mutant, attach_truncates)) {
         raft_log_compact(&d->log, (struct log_index){d->log.base.v + 1});
     } else {
         /* The group has committed an entry that this log lacks. As with a snapshot, the entries of
          * this log are then either obsolete or before that entry. */
         if (!a->is_committed || !is_same_epoch(d, a)) return false;
-        if (a->index.v <= d->commit.v && !MUTATED(raft->settings.bug_attach_truncates))
+        if (a->index.v <= d->commit.v && !IS_MUTANT(raft->settings.mutant, attach_truncates))
             return false;
         restart_after(d, a->index);
         d->log.base_term = a->term;

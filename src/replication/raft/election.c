@@ -47,7 +47,8 @@ bool raft_may_campaign(const struct raft *raft)
 
     if (!raft_trust_may_vote(raft->state.trust)) return false;
     if (raft->is_diverged) return false;
-    if (!raft_has_entry_in_epoch(raft) && !MUTATED(raft->settings.bug_epoch_elects)) return false;
+    if (!raft_has_entry_in_epoch(raft) && !IS_MUTANT(raft->settings.mutant, epoch_elects))
+        return false;
     /* A voter may campaign. So may a former voter whose removal from the group is not yet
      * committed, because that replica may be the only one whose log is recent enough to
      * win [THESIS 4.2.2]. */
@@ -172,10 +173,10 @@ static bool candidate_is_up_to_date(const struct raft *raft, const struct raft_m
     const struct term ours = raft_log_term(&raft->log, raft->log.last);
 
     if (term_epoch(msg->log_term) != term_epoch(msg->term) &&
-        !MUTATED(raft->settings.bug_epoch_elects))
+        !IS_MUTANT(raft->settings.mutant, epoch_elects))
         return false;
-    if (MUTATED(raft->settings.bug_vote_shorter_log)) return true;
-    if (MUTATED(raft->settings.bug_vote_bare_index)) return msg->index.v >= raft->log.last.v;
+    if (IS_MUTANT(raft->settings.mutant, vote_shorter_log)) return true;
+    if (IS_MUTANT(raft->settings.mutant, vote_bare_index)) return msg->index.v >= raft->log.last.v;
     if (msg->log_term.v != ours.v) return msg->log_term.v > ours.v;
     return msg->index.v >= raft->log.last.v;
 }
@@ -193,7 +194,8 @@ static void send_vote_reply(struct raft *raft, const struct raft_msg *to, enum r
 
 static bool can_vote(const struct raft *raft)
 {
-    return raft_trust_may_vote(raft->state.trust) || MUTATED(raft->settings.bug_unrepaired_counts);
+    return raft_trust_may_vote(raft->state.trust) ||
+           IS_MUTANT(raft->settings.mutant, doubtful_counts);
 }
 
 /* A PreVote only reports whether a real vote would be granted, and changes neither the
@@ -330,7 +332,7 @@ static struct term choose_election_term(struct raft *raft)
     /* The upper half of the terms is left for elections that skip none. */
     if (had_outage && term_number(raft->state.term) > 0 &&
         term_number(term) >> (TERM_EPOCH_SHIFT - 1) == 0 && raft->settings.term_gap_max > 0 &&
-        !MUTATED(raft->settings.bug_terms_reused))
+        !IS_MUTANT(raft->settings.mutant, terms_reused, sole_voter_reuses_terms))
         term.v += prng_below(&raft->prng, raft->settings.term_gap_max);
     return term;
 }
@@ -443,8 +445,8 @@ void raft_election_on_peer_hung(struct raft *raft, struct server_id id)
 {
     if (raft->role != RAFT_FOLLOWER || raft->leader.v != id.v) return;
     if (!raft_members_has_voter(raft_current_config(raft), raft->settings.self)) return;
-    if (raft_may_ack_async(raft) && !MUTATED(raft->settings.bug_hang_elects_async)) return;
-    if (MUTATED(raft->settings.bug_hang_ignores_lease)) raft->election.no_vote_until_ns = 0;
+    if (raft_may_ack_async(raft) && !IS_MUTANT(raft->settings.mutant, hang_elects_async)) return;
+    if (IS_MUTANT(raft->settings.mutant, hang_ignores_lease)) raft->election.no_vote_until_ns = 0;
 
     raft_idle_wake(raft);
     raft->election.leader_hung = true;

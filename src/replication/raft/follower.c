@@ -75,7 +75,7 @@ static bool check_divergence(struct raft *raft)
 {
     if (yields_to_leader(raft)) {
         raft->is_diverged = true;
-    } else if (!MUTATED(raft->settings.bug_conflict_ignored)) {
+    } else if (!IS_MUTANT(raft->settings.mutant, conflict_ignored)) {
         raft->divergence = (struct raft_divergence){.term = raft->state.term};
         raft->follower.verified.v = 0;
         raft_step_down(raft);
@@ -173,7 +173,7 @@ static bool append_leader_entries(struct raft *raft, struct log_index prev,
         const struct log_index at = {prev.v + 1 + i};
         if (at.v <= raft->log.last.v) {
             if (raft_log_term(&raft->log, at).v == entries[i].term.v) continue;
-            if (MUTATED(raft->settings.bug_no_truncate)) continue;
+            if (IS_MUTANT(raft->settings.mutant, no_truncate)) continue;
             if (at.v <= raft->commit.v) return false;
             raft_truncate_log(raft, (struct log_index){at.v - 1});
         }
@@ -484,7 +484,7 @@ void raft_follower_send_reply(struct raft *raft)
         raft->follower.ack_sent_at = raft->now;
         raft->follower.ack_sent_index = raft->follower.verified;
         const uint64_t mark = raft_write_seq_for_index(raft, raft->follower.verified);
-        if (MUTATED(raft->settings.bug_ack_before_durable)) {
+        if (IS_MUTANT(raft->settings.mutant, ack_before_durable)) {
             emit_ack(raft, raft->follower.verified, 0);
         } else {
             if (mark > 0 && ack->is_urgent) emit_ack(raft, raft->durable, 0);

@@ -56,7 +56,7 @@ static void restart_timers_after_idle(struct raft *raft)
 
 void raft_idle_wake(struct raft *raft)
 {
-    if (!raft->is_idle || MUTATED(raft->settings.bug_idle_never_wakes)) return;
+    if (!raft->is_idle || IS_MUTANT(raft->settings.mutant, quiet_never_wakes)) return;
 
     raft->is_idle = false;
     raft->woken = true;

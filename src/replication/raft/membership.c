@@ -84,7 +84,7 @@ static uint32_t commit_quorum_size(const struct raft *raft, enum raft_quorum_fie
 {
     uint32_t copies = set->rules->commit_quorum > 0 ? set->rules->commit_quorum : set->n / 2 + 1;
 
-    if (field == RAFT_QUORUM_MATCH && MUTATED(raft->settings.bug_commit_quorum_one_short) &&
+    if (field == RAFT_QUORUM_MATCH && IS_MUTANT(raft->settings.mutant, commit_quorum_one_short) &&
         copies > 1)
         copies--;
     return copies;
@@ -94,7 +94,7 @@ static uint32_t commit_quorum_size(const struct raft *raft, enum raft_quorum_fie
  * quorum. */
 static uint32_t election_quorum_size(const struct raft *raft, const struct voter_set *set)
 {
-    if (set->rules->commit_quorum == 0 || MUTATED(raft->settings.bug_elect_majority))
+    if (set->rules->commit_quorum == 0 || IS_MUTANT(raft->settings.mutant, elect_majority))
         return set->n / 2 + 1;
     return set->n - set->rules->commit_quorum + 1;
 }
@@ -115,7 +115,7 @@ static uint64_t member_field_value(const struct raft *raft, enum raft_quorum_fie
     }
     const struct raft_progress *peer = raft_find_progress(raft, id);
     if (peer == NULL) return 0;
-    if (peer->repair != RAFT_REPAIR_NONE && !MUTATED(raft->settings.bug_unrepaired_counts))
+    if (peer->repair != RAFT_REPAIR_NONE && !IS_MUTANT(raft->settings.mutant, doubtful_counts))
         return 0;
     switch (field) {
     case RAFT_QUORUM_MATCH: return peer->match.v;
@@ -158,7 +158,7 @@ uint64_t raft_quorum_value(const struct raft *raft, enum raft_quorum_field field
     if (confirms_read && raft_is_sole_voter(raft) && !raft_can_read_without_quorum(raft))
         return ack_rule_value(raft, field, c, &voters);
     const uint64_t v = voter_set_quorum_value(raft, field, &voters);
-    if (c->n_old == 0 || MUTATED(raft->settings.bug_joint_one_majority)) return v;
+    if (c->n_old == 0 || IS_MUTANT(raft->settings.mutant, joint_one_majority)) return v;
     const uint64_t v_old = voter_set_quorum_value(raft, field, &old);
     return v < v_old ? v : v_old;
 }
@@ -210,7 +210,7 @@ static uint64_t ack_rule_value(const struct raft *raft, enum raft_quorum_field f
         }
 
     uint32_t k = set->rules->ack == RAFT_ACK_ALL ? n : set->rules->ack;
-    if (MUTATED(raft->settings.bug_ack_counts_self) && k > 0) k--;
+    if (IS_MUTANT(raft->settings.mutant, ack_counts_self) && k > 0) k--;
     if (k > n) return 0;
     if (k == 0 || own < sorted[k - 1]) return own;
     return sorted[k - 1];
@@ -301,7 +301,7 @@ static enum raft_vote_result tally_voter_set(const struct raft *raft, const stru
                                              bool *needs_unanimity)
 {
     const uint32_t need = election_quorum_size(raft, set);
-    const bool all_are_intact = MUTATED(raft->settings.bug_reboot_ignored);
+    const bool all_are_intact = IS_MUTANT(raft->settings.mutant, reboot_ignored);
     uint32_t granted = 0, n_intact = 0, n_pending = 0;
 
     for (uint32_t i = 0; i < set->n; i++) {
@@ -330,7 +330,7 @@ static enum raft_vote_result tally_joint_votes(const struct raft *raft, bool *ne
     const struct voter_set new_set = new_voter_set(c), old_set = old_voter_set(c);
     const enum raft_vote_result new = tally_voter_set(raft, &new_set, needs_unanimity);
 
-    if (c->n_old == 0 || MUTATED(raft->settings.bug_joint_one_majority)) return new;
+    if (c->n_old == 0 || IS_MUTANT(raft->settings.mutant, joint_one_majority)) return new;
     const enum raft_vote_result old = tally_voter_set(raft, &old_set, needs_unanimity);
     if (new == RAFT_ELECTION_LOST || old == RAFT_ELECTION_LOST) return RAFT_ELECTION_LOST;
     return new == RAFT_ELECTION_WON ? old : new;
@@ -530,7 +530,7 @@ void raft_membership_on_snapshot(struct raft *raft, const struct raft_config *co
     }
     raft->n_configs = 1 + n_retained;
     raft->configs[0].index = raft->log.base;
-    if (!MUTATED(raft->settings.bug_snapshot_drops_config)) {
+    if (!IS_MUTANT(raft->settings.mutant, snapshot_drops_config)) {
         config_free(raft, &raft->configs[0]);
         raft->configs[0] = config_new(raft, raft->log.base, config);
     }

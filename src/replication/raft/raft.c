@@ -328,7 +328,7 @@ static bool check_term(struct raft *raft, const struct raft_msg *msg)
                               (msg->kind == RAFT_PREVOTE_REPLY && !(msg->flags & RAFT_REJECT));
 
     if (hypothetical) return true;
-    if (MUTATED(raft->settings.bug_old_epoch_accepted) &&
+    if (IS_MUTANT(raft->settings.mutant, old_epoch_accepted) &&
         term_epoch(msg->term) < term_epoch(raft->state.term))
         return true;
     if (msg->term.v < raft->state.term.v) {
@@ -420,7 +420,7 @@ static void on_compact(struct raft *raft, struct log_index index, struct log_ind
         const uint64_t needed = peer_compaction_limit(raft, &raft->peers[i]);
         if (needed < upto) upto = needed;
     }
-    if (MUTATED(raft->settings.bug_compact_past_followers)) upto = index.v;
+    if (IS_MUTANT(raft->settings.mutant, cut_past_followers)) upto = index.v;
     if (upto <= raft->log.base.v) return;
     raft_log_compact(&raft->log, (struct log_index){upto});
     raft_membership_on_compact(raft);
@@ -628,7 +628,7 @@ static void finalize_messages(struct raft *raft)
     const uint64_t state_after = raft->disk.state_write_seq > raft->disk.durable_write_seq
                                      ? raft->disk.state_write_seq
                                      : 0;
-    const bool skips_wait = MUTATED(raft->settings.bug_vote_before_durable);
+    const bool skips_wait = IS_MUTANT(raft->settings.mutant, vote_before_durable);
     const enum raft_trust trust = raft->state.trust;
 
     for (uint32_t i = 0; i < raft->outbox.n_msgs; i++) {

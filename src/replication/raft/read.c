@@ -45,7 +45,7 @@ bool raft_lease_valid(const struct raft *raft, struct instant now)
 {
     if (raft->role != RAFT_LEADER || !raft_has_committed_in_term(raft)) return false;
     if (raft_can_read_without_quorum(raft)) return true;
-    if (!transfer_is_over(raft) && !MUTATED(raft->settings.bug_lease_through_transfer))
+    if (!transfer_is_over(raft) && !IS_MUTANT(raft->settings.mutant, lease_through_transfer))
         return false;
 
     const uint64_t from_ns = raft_quorum_value(raft, RAFT_QUORUM_LEASE);
@@ -55,7 +55,7 @@ bool raft_lease_valid(const struct raft *raft, struct instant now)
 
 bool raft_may_confirm_reads(const struct raft *raft)
 {
-    if (MUTATED(raft->settings.bug_lease_through_transfer)) return raft->role == RAFT_LEADER;
+    if (IS_MUTANT(raft->settings.mutant, lease_through_transfer)) return raft->role == RAFT_LEADER;
     return raft->role == RAFT_LEADER && !raft->transfer.is_ready && !raft_is_removed_voter(raft);
 }
 
@@ -69,7 +69,7 @@ static uint64_t read_at_leader(struct raft *raft, enum raft_read_mode mode)
          * later reads, AppendEntries requests carry the flag RAFT_LEASE from now on. */
         raft->read.lease_used = true;
     }
-    if (MUTATED(raft->settings.bug_stale_read_round) && raft->read.round > 0)
+    if (IS_MUTANT(raft->settings.mutant, stale_read_round) && raft->read.round > 0)
         return raft->read.round;
     raft_idle_wake(raft);
     raft->read.round_wanted = true;

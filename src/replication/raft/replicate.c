@@ -663,7 +663,7 @@ void raft_maybe_commit(struct raft *raft)
     if (upto.v > raft->log.last.v) upto = raft->log.last;
     if (upto.v <= raft->commit.v) return;
     if (raft_log_term(&raft->log, upto).v != raft->state.term.v &&
-        !MUTATED(raft->settings.bug_commit_old_term))
+        !IS_MUTANT(raft->settings.mutant, commit_old_term))
         return;
     raft->commit = upto;
     /* `applied_before_restart` is only an upper bound, because a replica with a corrupt log does

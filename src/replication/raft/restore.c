@@ -241,7 +241,7 @@ static void detect_reboot(struct raft *raft)
 
     if (state->boot_id != 0 && state->boot_id == raft->settings.boot_id) return;
     if (state->term.v != 0) {
-        if (uses_memory_durability(raft) && !MUTATED(raft->settings.bug_reboot_ignored))
+        if (uses_memory_durability(raft) && !IS_MUTANT(raft->settings.mutant, reboot_ignored))
             raft_trust_apply_event(raft, RAFT_TRUST_ON_REBOOT);
         raft->disk.state_dirty = true;
     }
@@ -277,8 +277,8 @@ static void restore_commit_index(struct raft *raft)
     if (raft->state.commit.v > raft->commit.v) raft->commit = raft->state.commit;
     while (at.v > raft->commit.v && raft_log_entry(&raft->log, at)->kind != RAFT_COMMAND)
         at.v--;
-    raft->applied_before_restart = MUTATED(raft->settings.bug_restart_serves_stale) ? raft->applied
-                                                                                    : at;
+    raft->applied_before_restart = IS_MUTANT(raft->settings.mutant, shown_forgotten) ? raft->applied
+                                                                                     : at;
 }
 
 /* Finishes recovery. If this replica is the only voter, every durable entry is committed.

@@ -21,7 +21,7 @@ static inline uint64_t raft_voters_timeout_ns(const struct raft *raft, uint64_t 
 
     if (rtts == NULL || round_trips * rtts->max_ns <= base_ns) return base_ns;
     for (uint32_t i = 0; i < raft->n_peers; i++)
-        if (raft->peers[i].voter || MUTATED(raft->settings.bug_learners_slow_elections))
+        if (raft->peers[i].voter || IS_MUTANT(raft->settings.mutant, learners_slow_elections))
             ns = rtt_timeout_ns(ns, round_trips, rtt_estimate_ns(rtts, raft->peers[i].id));
     return ns;
 }
@@ -52,6 +52,6 @@ static inline bool raft_peer_recently_active(const struct raft *raft,
  * `rtt_ns`. */
 static inline uint32_t raft_inflight_max(const struct raft *raft, uint64_t rtt_ns)
 {
-    if (MUTATED(raft->settings.bug_inflight_fixed)) return raft->settings.inflight_max;
+    if (IS_MUTANT(raft->settings.mutant, inflight_fixed)) return raft->settings.inflight_max;
     return (uint32_t)rtt_window(raft->settings.inflight_max, RAFT_APPENDS_PER_SECOND, rtt_ns);
 }

@@ -87,7 +87,7 @@ static void begin_repair(struct raft *raft, struct raft_progress *peer,
 {
     raft_idle_wake(raft); /* An idle leader cannot run a heartbeat round. */
     peer->repair = state;
-    if (!MUTATED(raft->settings.bug_unrepaired_counts)) peer->match.v = 0;
+    if (!IS_MUTANT(raft->settings.mutant, doubtful_counts)) peer->match.v = 0;
     peer->repair_target_index = raft->log.last;
     peer->repair_round = raft->read.round + 1;
     raft->read.round_wanted = true;
@@ -172,9 +172,9 @@ static bool repair_is_complete(const struct raft *raft, const struct raft_progre
     if (peer->match.v < peer->repair_target_index.v) return false;
     if (peer->has_hard_state) return true;
     if (!peer->voter && raft_current_config_index(raft).v <= raft->commit.v &&
-        !MUTATED(raft->settings.bug_learner_awaits_all)) {
+        !IS_MUTANT(raft->settings.mutant, learner_awaits_all)) {
         if (raft->read.confirmed_round >= peer->repair_round) return true;
-        if (MUTATED(raft->settings.bug_learner_awaits_quorum)) return false;
+        if (IS_MUTANT(raft->settings.mutant, learner_awaits_quorum)) return false;
     }
     for (uint32_t i = 0; i < raft->n_peers; i++) {
         const struct raft_progress *other = &raft->peers[i];

@@ -2,10 +2,11 @@
 /* Applies the write throttle between servers (T6 in throttle.h). A server sends its throttle state
  * (signal) on every change, and repeats a nonzero state periodically. A lost message or a failed
  * server therefore delays writes only briefly. */
-#include "route/backpressure/throttle.h"
 
+#include "route/backpressure/throttle_peers.h"
+#include "route/backpressure/disk_health.h"
 #include "route/route.h"
-#include "shard/memory_use.h"
+#include "shard/replica/memory_use.h"
 
 enum {
     SIGNAL_TTL_MS = 1000,

@@ -4,11 +4,11 @@
 #include "route/blocking/blocked.h"
 
 #include "base/mutation.h"
-#include "route/authorize.h"
+#include "route/cross_slot.h"
 #include "route/outage.h"
+#include "route/request/authorize.h"
 #include "route/request/request_eval.h"
 #include "route/request/request_wait.h"
-#include "route/stats/cross_slot.h"
 
 enum {
     SUBREQUESTS_MAX = 64,
@@ -241,7 +241,7 @@ static bool keeps_waiting_after_error(const struct server *s, const struct block
 {
     if (problem == ERROR_NONE || b->client_resumed) return false;
     if (is_uncertain_error(problem))
-        return r->reads_only || MUTATED(s->config.mutant == MUTANT_waiter_pops_again);
+        return r->reads_only || IS_MUTANT(s->config.mutant, waiter_pops_again);
     return b->last_tried->was_queued || b->unblock_reason != UNBLOCK_NONE ||
            problem == ERROR_PREEMPTED ||
            (problem != ERROR_NOQUORUM && !outage_is_ongoing(s, b->last_tried->shard->gs));
@@ -652,7 +652,7 @@ static void on_lease_renewed(struct server *s, struct request *r, const struct f
     for (struct dlist_link *at = shard->subrequests.first; at != NULL; at = at->next) {
         struct blocked_subrequest *sub = CONTAINER_OF(at, struct blocked_subrequest, link);
         const bool is_in_flight = sub->parent->in_flight != NULL && sub->parent->last_tried == sub;
-        if (sub->lease_id != 0 && MUTATED(s->config.mutant == MUTANT_waiter_forgotten)) continue;
+        if (sub->lease_id != 0 && IS_MUTANT(s->config.mutant, waiter_forgotten)) continue;
         if ((sub->lease_id != p.lease_id || checks_all) && !is_in_flight)
             wake_subrequest(s, sub, NEXT_TRY_PEEK);
     }
@@ -774,6 +774,9 @@ struct instant blocked_next_wakeup(const struct server *s)
 
 void blocked_init(struct server *s)
 {
+    s->route->blocking_hooks = (struct blocking_hooks){
+        evaluate_blocking_request, waiters_allow_immediate_pop, blocked_client_of_request,
+        blocked_on_metadata_change};
     s->route->blocked.subrequests = hmap_new(s->mem);
     s->route->blocked.timeouts = heap_new(s->mem);
     peers_register_handler(s, MESSAGE_WAITER, waiters_on_message);

@@ -40,24 +40,6 @@
 
 #include "route/blocking/waiters.h"
 
-/* The blocking commands of this server's clients. */
-struct blocked_commands {
-    /* Maps a ticket (the id under which a leader queues a command) to its struct
-     * blocked_subrequest. */
-    struct hmap subrequests;
-    /* One struct blocked_shard for each shard at which commands wait. */
-    struct dlist shards;
-    /* Blocking commands (struct blocked_command) that blocked_on_iteration() must process, for
-     * example because the leader has replied or the client has disconnected. */
-    struct dlist runnable;
-    /* The blocking commands, ordered by the time at which they time out. */
-    struct heap timeouts;
-    /* The value of meta.version_non_shard when the blocked commands were last checked for
-     * keys that have moved to another shard. A different value triggers the next
-     * check. */
-    uint64_t seen_meta_version;
-};
-
 /* Starts a blocking command. Returns false, having done nothing, if the command cannot
  * block and must be executed as an ordinary command. The client must have no unfinished
  * requests. */

@@ -7,9 +7,11 @@
 #include "base/mutation.h"
 #include "data/collection/blocking.h"
 #include "data/usage/usage.h"
+#include "route/blocking/blocked.h"
 #include "route/request/request_eval.h"
 #include "route/request/request_queue.h"
 #include "route/request/request_wait.h"
+#include "shard/shard.h"
 
 enum {
     /* Maximum number of blocked commands in one queue that the leader notifies at a time.
@@ -191,7 +193,7 @@ static uint32_t count_waiters_ahead(const struct shard_waiters *owner,
     const struct waiter_queue *q = hmap_find(&owner->by_demand, hash_demand(owner, d));
     uint32_t rank = 0;
 
-    if (q == NULL || MUTATED(owner->server->config.mutant == MUTANT_waiter_passed)) return 0;
+    if (q == NULL || IS_MUTANT(owner->server->config.mutant, waiter_passed)) return 0;
     for (struct dlist_link *at = q->entries.first;
          at != NULL && waiter_of_queue_link(at) != w && rank < NOTIFIED_MAX; at = at->next)
         rank++;
@@ -233,7 +235,7 @@ static void waiter_free(struct server *s, struct waiter *w)
         dlist_remove(&q->entries, &w->entries[i].link);
         if (q->entries.first == NULL)
             waiter_queue_free(s, q);
-        else if (q->demand.consumes && !MUTATED(s->config.mutant == MUTANT_waiter_keeps_turn))
+        else if (q->demand.consumes && !IS_MUTANT(s->config.mutant, waiter_keeps_turn))
             mark_key_changed(q->key);
     }
     dlist_remove(&s->route->waiters.notified, &w->notified_link);
@@ -618,7 +620,7 @@ static enum shard_refusal enqueue_stream_reader(struct server *s, struct try_con
     buf_put(&copy, t->parsed.args, t->parsed.n_args * sizeof *t->parsed.args);
     struct bytes *args = (void *)copy.at;
     t->parsed.args = args;
-    if (!MUTATED(s->config.mutant == MUTANT_waiter_unpinned))
+    if (!IS_MUTANT(s->config.mutant, waiter_unpinned))
         blocking_resolve_last_ids(&context, &t->parsed, args, &ids);
     refusal = enqueue_waiter(s, t, false);
     forward_encode(out,
@@ -771,7 +773,7 @@ static void resync_awaited_slots(struct server *s, const struct shard_waiters *o
         if (slot < first) first = slot;
         if (slot > last) last = slot;
     }
-    if (first > last || MUTATED(s->config.mutant == MUTANT_paxos_waiter_sleeps)) return;
+    if (first > last || IS_MUTANT(s->config.mutant, paxos_waiter_sleeps)) return;
     shard_resync_slots(owner->gs->shard, first, last, slots, s->now);
     group_state_mark_dirty(s, owner->gs);
 }

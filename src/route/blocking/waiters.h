@@ -52,23 +52,6 @@ enum waiter_message_type { WAITER_NOTIFY = 1, WAITER_CANCEL };
 
 enum { WAITERS_RENEW_MS = 1000 };
 
-/* The blocked commands (waiters) in all shards that this server leads. */
-struct waiters {
-    /* List of struct shard_waiters, with one entry for each shard at which commands are
-     * blocked. */
-    struct dlist shards;
-    /* Keys (struct awaited_key) that have been written to, and whose blocked commands must
-     * therefore be checked for available elements. */
-    struct dlist changed_keys;
-    /* The shards (struct shard_waiters) that could not be read when a changed key was due to be
-     * checked. All their keys are checked once they can be read again. */
-    struct dlist postponed_shards;
-    /* Blocked commands whose server was notified of an element and has not sent the
-     * command again yet, oldest notification first. */
-    struct dlist notified;
-    uint64_t n;
-};
-
 /* Evaluates a FORWARD_BLOCK request, which carries a blocking command or renews a
  * server's lease. Writes the reply into `a`, sets `condition` and returns SHARD_ACCEPTED, or
  * returns the reason why the shard refuses the request. */

@@ -8,22 +8,25 @@
 #include "context/out_of_space.h"
 #include "context/replica_tombstone.h"
 #include "peer/clock_sync.h"
-#include "route/blocking/waiters.h"
-#include "route/fetch_wait.h"
-#include "route/leader_transfer.h"
-#include "route/nearby.h"
+#include "replication/raft/raft.h"
 #include "route/outage.h"
-#include "route/position_origin.h"
+#include "route/request/cutover.h"
+#include "route/request/fetch_wait.h"
+#include "route/request/leader_transfer.h"
+#include "route/request/nearby.h"
+#include "route/request/position_origin.h"
+#include "route/request/reply_flow.h"
 #include "route/request/request_internal.h"
 #include "route/request/request_txn.h"
-#include "route/reshard/cutover.h"
-#include "route/reshard/reroute.h"
-#include "route/reshard/source_positions.h"
-#include "route/value_wait.h"
+#include "route/request/reroute.h"
+#include "route/request/source_positions.h"
+#include "route/request/task.h"
+#include "route/request/throttle.h"
+#include "route/request/value_wait.h"
 #include "shard/evict/admit.h"
-#include "shard/multi/site_mirror.h"
-#include "shard/position.h"
-#include "shard/relog/relog.h"
+#include "shard/multi/replication/site_mirror.h"
+#include "shard/replica/position.h"
+#include "shard/replica/relog.h"
 
 /* ---- evaluation at the leader ---- */
 
@@ -275,7 +278,9 @@ bool request_evaluate(struct server *s, struct group_state *gs, struct request *
     case FORWARD_META: *refusal = evaluate_meta_request(s, gs, r, a, &condition); break;
     case FORWARD_PREPARE: *refusal = evaluate_txn_prepare(s, gs, r, a, &condition); break;
     case FORWARD_TXN_READ: *refusal = evaluate_txn_read(s, gs, r, a, &condition); break;
-    case FORWARD_BLOCK: *refusal = evaluate_blocking_request(s, gs, r, a, &condition); break;
+    case FORWARD_BLOCK:
+        *refusal = s->route->blocking_hooks.evaluate(s, gs, r, a, &condition);
+        break;
     case FORWARD_RESOLVE: *refusal = evaluate_txn_resolve(gs, r, a, &condition); break;
     case FORWARD_TXN_STATUS: *refusal = evaluate_txn_status(s, gs, r, a, &condition); break;
     case FORWARD_POSITIONS: *refusal = evaluate_source_positions(s, gs, r, &condition); break;
@@ -315,7 +320,7 @@ bool request_evaluate(struct server *s, struct group_state *gs, struct request *
     case REPLY_WITHHELD: *refusal = SHARD_BUSY; return false;
     case REPLY_DEFERRED: return true;
     }
-    if (r->origin == FROM_PEER && !MUTATED(s->config.mutant == MUTANT_site_reply_uncovered))
+    if (r->origin == FROM_PEER && !IS_MUTANT(s->config.mutant, site_reply_uncovered))
         shard_cover_reply_position(gs->shard, &r->position, s->wal_errno != 0, &condition);
     if (r->throttle.has_waited) gs->route->throttle.stalled_since.ns = 0;
     group_state_mark_dirty(s, gs);
@@ -418,7 +423,7 @@ void request_try_next_replica(struct server *s, struct group_state *gs, struct s
     if (shard == NULL || gs->route->n_replicas_tried % shard->n_voters != 0) return;
     const uint32_t rounds = gs->route->n_replicas_tried / shard->n_voters;
     /* A deliberate bug lets the backoff grow too long. */
-    const uint32_t doublings_max = MUTATED(s->config.mutant == MUTANT_asked_ever_less)
+    const uint32_t doublings_max = IS_MUTANT(s->config.mutant, asked_ever_less)
                                        ? 14
                                        : BACKOFF_DOUBLINGS_MAX;
     gs->route->backoff_until.ns = s->now.ns +
@@ -482,7 +487,7 @@ static const struct request_queue *find_queue_for_request(const struct request *
 }
 
 /* Returns the only server that may execute `r` if `r` is an import's write to a MODE multi mirror
- * (shard/multi/site_mirror.h). Otherwise returns 0. */
+ * (shard/multi/replication/site_mirror.h). Otherwise returns 0. */
 static struct server_id find_import_replica(const struct server *s, const struct request *r)
 {
     const struct server_id none = {0};
@@ -490,7 +495,7 @@ static struct server_id find_import_replica(const struct server *s, const struct
 
     if (!r->writes || r->origin == FROM_PEER) return none;
     if (r->kind != FORWARD_COMMANDS && r->kind != FORWARD_EXEC) return none;
-    if (MUTATED(s->config.mutant == MUTANT_mirror_any_replica)) return none;
+    if (IS_MUTANT(s->config.mutant, mirror_any_replica)) return none;
     const struct server_id replica = site_mirror_import_replica(&s->meta, r->group);
     return replica.v != 0 && forward_decode_header(buf_bytes(&r->body), &f) && f.is_import ? replica
                                                                                            : none;
@@ -601,7 +606,7 @@ static bool replica_can_read(const struct group_state *gs)
 bool request_reads_expired_key(struct server *s, struct group_state *gs, struct request *r)
 {
     struct wall_time first_expiry;
-    if (MUTATED(s->config.mutant == MUTANT_follower_expires)) return false;
+    if (IS_MUTANT(s->config.mutant, follower_expires)) return false;
     if (!store_next_expiry_time(shard_store(gs->shard), &first_expiry)) return false;
     if (first_expiry.ms >= s->wall.ms) return false;
     const struct shard_request q = request_to_shard_request(s, r);
@@ -675,7 +680,7 @@ bool request_read_local_replica(struct server *s, struct group_state *gs, struct
  * is the monotonic clock, so that a change of the wall clock has no effect. */
 static struct instant lag_clock_now(const struct server *s)
 {
-    if (!MUTATED(s->config.mutant == MUTANT_lag_by_wall)) return s->now;
+    if (!IS_MUTANT(s->config.mutant, lag_by_wall)) return s->now;
     /* A deliberate bug uses the wall-clock time that has elapsed since startup. */
     const int64_t elapsed_ms = clock_sync_local_wall_ms(s) - s->started_wall.ms;
     return (struct instant){s->started.ns +
@@ -715,7 +720,7 @@ static bool try_follower_read(struct server *s, struct group_state *gs, struct r
      * sends no messages, and so stops receiving entries. */
     if (UNLIKELY(s->route->disks.own > DISK_FULL) && shard_leader(gs->shard).v != 0) return false;
     struct client_ctx *c = request_client_ctx(r);
-    if (c != NULL && c->tracker != NULL && !MUTATED(s->config.mutant == MUTANT_tracking_follower))
+    if (c != NULL && c->tracker != NULL && !IS_MUTANT(s->config.mutant, tracking_follower))
         /* A client with CLIENT TRACKING reads at the leader, because a follower could
          * return the old value after the invalidation was sent (TR1 in
          * pubsub/tracking.h). */
@@ -723,7 +728,7 @@ static bool try_follower_read(struct server *s, struct group_state *gs, struct r
     if (r->read == READ_ANY) {
         /* The replica has applied only part of a large log entry. The read goes to the leader, or
          * waits until the whole entry is applied. */
-        if (shard_has_partial_entry(gs->shard) && !MUTATED(s->config.mutant == MUTANT_partial_read))
+        if (shard_has_partial_entry(gs->shard) && !IS_MUTANT(s->config.mutant, partial_read))
             return false;
         if (request_queue_has_earlier(find_queue_for_request(r), r)) return false;
         if (c != NULL && has_awaiting_reply(c, gs)) return false;
@@ -858,7 +863,8 @@ static enum shard_position_state check_session_positions(struct server *s, const
 
     if (r->origin == FROM_TASK && r->kind == FORWARD_WATCH && r->group.v != META_GROUP)
         c = r->task->reply->client_ctx;
-    if (r->origin == FROM_SERVER && r->kind == FORWARD_BLOCK) c = blocked_client_of_request(r);
+    if (r->origin == FROM_SERVER && r->kind == FORWARD_BLOCK)
+        c = s->route->blocking_hooks.client_of_request(r);
     if (c == NULL || !source_positions_need_check(s, c)) return POSITION_REACHED;
     return source_positions_check(s, c, r->group);
 }

@@ -353,3 +353,8 @@ void request_on_condition_result(struct server *s, struct request *r, struct pen
 /* Frees all requests at shutdown. Calls `on_done` for requests that have a `ctx`, so that
  * the context can be freed. */
 void requests_free(struct server *s);
+
+/* Pushes back the elements in `reply`, which a blocking pop took for a client that has
+ * since disconnected. */
+void undo_blocking_pop(struct server *s, struct group_id group, struct pop_source from,
+                       struct bytes reply);

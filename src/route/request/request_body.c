@@ -5,7 +5,8 @@
 #include "base/minmax.h"
 #include "meta/record.h"
 #include "meta/reshard.h"
-#include "route/reshard/cutover.h"
+#include "route/request/cutover.h"
+#include "shard/shard.h"
 
 enum { USUAL_ARGS_MAX = 6 };
 

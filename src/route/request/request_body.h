@@ -13,6 +13,7 @@
  * preparation: they first do the steps that remain. */
 #pragma once
 
+#include "route/request/request.h"
 #include "route/route.h"
 
 /* A position in the sequence of a request's watched keys and the keys of its commands. */

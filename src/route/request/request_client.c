@@ -4,12 +4,13 @@
  * becomes a request (request.h). */
 #include "data/category.h"
 #include "data/keys/database.h"
-#include "route/authorize.h"
-#include "route/blocking/waiters.h"
+#include "route/cross_slot.h"
+#include "route/request/authorize.h"
+#include "route/request/reply_flow.h"
 #include "route/request/request_eval.h"
 #include "route/request/request_internal.h"
-#include "route/reshard/source_positions.h"
-#include "route/stats/cross_slot.h"
+#include "route/request/source_positions.h"
+#include "route/request/throttle.h"
 
 /* Returns whether a server with this feature level may not know the command or its options. */
 static bool is_too_new(uint32_t level, const struct command *command, const struct bytes *args,
@@ -206,7 +207,8 @@ bool request_try_immediate_pop(struct server *s, struct pending_reply *a, struct
                                        pop->command,  pop->args, pop->n_args,
                                        NULL};
 
-    if (!may_run_locally(s, a->client_ctx, gs) || !waiters_allow_immediate_pop(s, gs, pop))
+    if (!may_run_locally(s, a->client_ctx, gs) ||
+        !s->route->blocking_hooks.allows_immediate_pop(s, gs, pop))
         return false;
     a->popped = (struct pop_source){pop->is_pop ? pop->type : ITEM_NONE, pop->is_low_end};
     if (run_command_locally(s, &call, a) == SHARD_ACCEPTED) return true;

@@ -4,10 +4,14 @@
 
 #include "base/mutation.h"
 #include "meta/record.h"
-#include "route/authorize.h"
-#include "route/fetch_wait.h"
+#include "route/request/authorize.h"
+#include "route/request/fetch_wait.h"
+#include "route/request/reply_flow.h"
+#include "route/request/request_queue.h"
 #include "route/request/request_wait.h"
+#include "route/request/throttle.h"
 #include "route/route.h"
+#include "shard/shard.h"
 
 /* MODE paxos: a read whose result a majority has failed to confirm this many times is
  * executed as a write that changes nothing. */
@@ -53,7 +57,7 @@ static const struct caller_permissions *caller_of_request(struct server *s,
                                                           const struct request *r)
 {
     if (LIKELY(d->header.caller.len == 0)) return NULL;
-    if (MUTATED(s->config.mutant == MUTANT_caller_dropped) && r->origin == FROM_PEER) return NULL;
+    if (IS_MUTANT(s->config.mutant, caller_dropped) && r->origin == FROM_PEER) return NULL;
     return caller_decode_permissions(s, request_client_ctx(r), d->header.caller);
 }
 

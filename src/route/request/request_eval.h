@@ -36,7 +36,7 @@ static inline bool request_has_space_for_deletes(const struct server *s)
 static inline enum error_code request_lock_support_error(const struct server *s,
                                                          const struct policy *p)
 {
-    if (p == NULL || p->mode != MODE_RAFT) return ERROR_NEEDS_RAFT;
+    if (p == NULL || !policy_supports_locks(p)) return ERROR_NEEDS_RAFT;
     return s->meta.cluster.feature_level < META_FEATURE_LOCK ? ERROR_LOCK_VERSION : ERROR_NONE;
 }
 /* Returns the input (struct shard_request) that the shard needs to execute request `r` at

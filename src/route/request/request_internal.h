@@ -4,7 +4,9 @@
 #pragma once
 
 #include "base/mutation.h"
+#include "route/request/request_queue.h"
 #include "route/request/request_wait.h"
+#include "shard/shard.h"
 
 /* Returns the path (server, term and connection) to record for a request that is executed
  * on this server. A client's requests run concurrently only if their paths are equal.
@@ -15,7 +17,7 @@ static inline struct request_path request_local_path(const struct server *s,
                                                      const struct group_state *gs, bool reads_only)
 {
     const bool is_paxos_read = (reads_only ||
-                                MUTATED(s->config.mutant == MUTANT_paxos_write_passes_read)) &&
+                                IS_MUTANT(s->config.mutant, paxos_write_passes_read)) &&
                                shard_has_capability(gs->shard, CAPABILITY_SLOT_OWNERS);
 
     return (struct request_path){

@@ -1,12 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Handles requests that other servers forward to this server, and the replies to requests
  * that this server has forwarded. See request.h. */
-#include "route/backpressure/reply_flow.h"
-#include "route/nearby.h"
 #include "route/outage.h"
+#include "route/request/nearby.h"
+#include "route/request/reply_flow.h"
 #include "route/request/request_internal.h"
-#include "route/reshard/reroute.h"
-#include "shard/relog/relog.h"
+#include "route/request/reroute.h"
+#include "shard/replica/relog.h"
 
 static void handle_forwarded_request(struct server *s, const struct peer_message *message,
                                      struct request *r, struct forward *f)

@@ -5,10 +5,11 @@
 
 #include "base/hash.h"
 #include "base/mutation.h"
-#include "route/paxos_prefetch.h"
+#include "route/request/paxos_prefetch.h"
 #include "route/request/request_wait.h"
-#include "route/reshard/reroute.h"
-#include "route/reshard/source_positions.h"
+#include "route/request/reroute.h"
+#include "route/request/source_positions.h"
+#include "shard/shard.h"
 
 /* ---- finding a queue ---- */
 
@@ -199,7 +200,7 @@ static struct request_queue *ensure_enqueued(struct server *s, struct request *r
 
 void request_queue_mark_waiting(struct server *s, struct request *r)
 {
-    if (MUTATED(s->config.mutant == MUTANT_returned_goes_last) && r->queue != NULL) {
+    if (IS_MUTANT(s->config.mutant, returned_goes_last) && r->queue != NULL) {
         request_queue_remove(s, r);
         r->serial = ++s->route->next_serial;
     }
@@ -272,7 +273,7 @@ bool request_queue_may_send(const struct request_queue *queue, const struct requ
     if (queue->n_exclusive > 0) return false;
     if (queue->n_in_flight == 0) return true;
     if (queue->client_ctx != NULL &&
-        MUTATED(queue->client_ctx->server->config.mutant == MUTANT_beside_any_way))
+        IS_MUTANT(queue->client_ctx->server->config.mutant, beside_any_way))
         return true;
     /* Requests may be pipelined only to a known leader term. Without a term, the target
      * could refuse an earlier request, become the leader, and then accept this request
@@ -292,12 +293,22 @@ bool request_is_first_in_queue(const struct request *r)
     return r->queue == NULL || r->queue->first == r;
 }
 
+bool request_follows_unconfirmed_read(const struct request *r)
+{
+    return r->state == REQUEST_CONFIRMING_READ && !request_is_first_in_queue(r);
+}
+
+bool request_is_early_read(const struct request *r)
+{
+    return r->state == REQUEST_CONFIRMING_READ && r->paxos.evaluated_too_early;
+}
+
 bool request_queue_peer_must_wait(const struct server *s, const struct request *r)
 {
     const struct request_queue *queue = hmap_find(&s->route->peer_request_queues,
                                                   request_queue_peer_key(r));
 
-    if (queue == NULL || MUTATED(s->config.mutant == MUTANT_passes_at_leader)) return false;
+    if (queue == NULL || IS_MUTANT(s->config.mutant, passes_at_leader)) return false;
     return queue->first_waiting != NULL ||
            (queue->n_in_flight > 0 && queue->path.conn.v == PAXOS_READ_CONN_ID);
 }
@@ -442,8 +453,8 @@ static void drain_wait_lists(struct server *s, struct group_state *gs,
 void wait_lists_retry_all(struct server *s, struct group_state *gs)
 {
     drain_wait_lists(s, gs,
-                     MUTATED(s->config.mutant == MUTANT_lock_wait_fails) ? fail_resource_wait
-                                                                         : retry_resource_wait);
+                     IS_MUTANT(s->config.mutant, lock_wait_fails) ? fail_resource_wait
+                                                                  : retry_resource_wait);
 }
 
 void wait_lists_fail_all(struct server *s, struct group_state *gs)

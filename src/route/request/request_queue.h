@@ -115,6 +115,12 @@ bool request_queue_may_send(const struct request_queue *queue, const struct requ
 bool request_queue_has_earlier(const struct request_queue *queue, const struct request *r);
 /* Returns whether all earlier requests in the queue of `r` have finished. */
 bool request_is_first_in_queue(const struct request *r);
+/* Returns whether `r` is a MODE paxos read that must wait for an earlier read of the same
+ * connection. Its reply must wait even if a majority has already confirmed the result, which
+ * happens immediately in a shard with one replica. */
+bool request_follows_unconfirmed_read(const struct request *r);
+/* Returns whether `r` is such a read that was evaluated before an earlier request had finished. */
+bool request_is_early_read(const struct request *r);
 /* Returns whether the peer's request `r` must wait because earlier requests of the same
  * client are waiting here or may be evaluated again. */
 bool request_queue_peer_must_wait(const struct server *s, const struct request *r);

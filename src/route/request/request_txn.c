@@ -4,10 +4,10 @@
 #include "route/request/request_txn.h"
 
 #include "base/text.h"
-#include "route/fetch_wait.h"
+#include "route/request/fetch_wait.h"
 #include "route/route.h"
-#include "shard/time/commit_clock.h"
-#include "shard/txn/backup_hold.h"
+#include "shard/commit_clock.h"
+#include "shard/replica/backup_hold.h"
 #include "shard/txn/reservation.h"
 
 void txn_encode(struct buf *out, const struct txn *txn)

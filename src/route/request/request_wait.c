@@ -4,13 +4,17 @@
 #include "route/request/request_wait.h"
 
 #include "base/mutation.h"
-#include "route/fetch_wait.h"
 #include "route/outage.h"
-#include "route/paxos_prefetch.h"
-#include "route/paxos_wait.h"
+#include "route/request/fetch_wait.h"
+#include "route/request/paxos_prefetch.h"
+#include "route/request/paxos_wait.h"
+#include "route/request/reply_flow.h"
+#include "route/request/request_queue.h"
+#include "route/request/task.h"
+#include "route/request/throttle.h"
 #include "route/route.h"
 #include "shard/txn/txn.h"
-#include "store/disk/verification.h"
+#include "store/readers/verification.h"
 
 enum { SENT_READ_CHECK_MS = 1000 };
 
@@ -177,7 +181,7 @@ static bool is_paxos_request(const struct server *s, const struct request *r)
 {
     const struct meta_shard *shard = meta_shard(&s->meta, r->group);
 
-    return shard != NULL && meta_shard_is_paxos(&s->meta, shard);
+    return shard != NULL && meta_shard_has_capability(&s->meta, shard, CAPABILITY_SLOT_OWNERS);
 }
 
 /* Returns whether the request should fail early during an outage (outage.h). The server's
@@ -541,7 +545,7 @@ static void abandon_sent_requests(struct server *s, request_filter_fn *is_lost, 
         /* A write whose reply is lost may have been applied. The client's earlier
          * reads must then not be sent again, because they could see that later write (L3
          * in request_queue.h). */
-        if (!r->reads_only && !MUTATED(s->config.mutant == MUTANT_read_after_lost_write))
+        if (!r->reads_only && !IS_MUTANT(s->config.mutant, read_after_lost_write))
             request_queue_mark_executed(r);
         heap_remove(&s->route->timers, &r->timer);
         heap_set(&lost, &r->timer, r->serial);

@@ -8,6 +8,7 @@
 
 #include "data/collection/blocking.h"
 #include "route/request/request_body.h"
+#include "route/route.h"
 
 static inline struct shard_position position_from_wire(const struct forward_position *p)
 {
@@ -76,7 +77,7 @@ void request_free(struct server *s, struct request *r);
  * lacks data that the client has already seen. */
 bool request_is_stale_at_site(const struct server *s, const struct request *r);
 
-/* ---- blocking/disconnect_undo.c ---- */
+/* ---- request/disconnect_undo.c ---- */
 /* Releases the lock that a LOCK ACQUIRE request obtained for a client that has since
  * disconnected. Does nothing for other commands or if the command named an OWNER. */
 void undo_lock_acquire(struct server *s, struct request *r, struct bytes reply);

@@ -4,6 +4,7 @@
 #include <stdlib.h>
 
 #include "route/outage.h"
+#include "route/request/task.h"
 #include "route/route.h"
 #include "route/stats/report.h"
 

@@ -4,6 +4,8 @@
 #include "route/stats/report.h"
 
 #include "meta/former_shard.h"
+#include "route/backpressure/disk_health.h"
+#include "route/request/request_queue.h"
 #include <stdlib.h>
 
 #include "context/users.h"
@@ -11,10 +13,10 @@
 #include "route/outage.h"
 #include "route/request/request_eval.h"
 #include "route/route.h"
-#include "shard/corruption.h"
 #include "shard/evict/limit.h"
 #include "shard/mirror/mirror_apply.h"
-#include "shard/repair.h"
+#include "shard/replica/corruption.h"
+#include "shard/replica/repair.h"
 
 enum {
     DIGESTS_WAIT_MS = 60000,

@@ -96,7 +96,7 @@ struct range_encoder {
     uint64_t skip, copy, copy_bytes, differing;
     struct buf literal;
     bool is_done;
-    bool bug_same, bug_resent; /* Deliberate bugs; see shard_config.bug_range_same. */
+    bool bug_same, bug_resent; /* The mutants snapshot_range_same and _resent. */
 };
 
 struct range_encoder range_encoder_new(struct mem *mem, struct record_source source, uint64_t seed);

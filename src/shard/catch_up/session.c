@@ -6,8 +6,8 @@
 #include "base/rtt.h"
 #include "meta/meta.h"
 #include "shard/catch_up/duplex.h"
+#include "shard/replica_ops.h"
 #include "shard/rtt.h"
-#include "shard/shard_internal.h"
 
 enum {
     /* The flow control window for a link with high latency. The extra megabyte keeps 8 MB in
@@ -98,8 +98,8 @@ struct catch_up *catch_up_new(struct shard *s, const struct catch_up_config *con
     duplex_consume(&c->duplex, 0, window_bytes(c));
     c->encoder = range_encoder_new(mem, config->records, config->seed);
     c->encoder.n_to_omit = config->n_to_omit;
-    c->encoder.bug_same = MUTATED(s->config.bug_range_same);
-    c->encoder.bug_resent = MUTATED(s->config.bug_range_resent);
+    c->encoder.bug_same = IS_MUTANT(s->config.mutant, snapshot_range_same, site_range_same);
+    c->encoder.bug_resent = IS_MUTANT(s->config.mutant, snapshot_range_resent);
     c->summarizer = range_summarizer_new(mem, config->old[0], range_bytes, config->seed);
     c->decoder = range_decoder_new(mem, config->old[1], range_bytes, config->seed,
                                    config->record_bytes_max);
@@ -184,7 +184,7 @@ bool catch_up_next_message(struct catch_up *c, uint64_t *space, struct buf *out)
      * the peer's timeout. */
     if (*space == 0) c->last_contact_at = c->last_sent_at = s->now;
     if (len > s->config.snapshot_piece_bytes) len = s->config.snapshot_piece_bytes;
-    c->is_rate_limited = len > 0 && !transfer_consume_rate(s, len);
+    c->is_rate_limited = len > 0 && !shard_consume_rate(s, len);
     if (c->is_rate_limited) len = 0;
     if (len == 0 && !duplex_must_send(&c->duplex) &&
         !(c->config.is_initiator && s->now.ns >= keepalive_at(c).ns))

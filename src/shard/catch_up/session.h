@@ -6,7 +6,7 @@
  *
  * The caller provides the records, wraps the messages, and calls catch_up_scan() within its own
  * budget. The callers are snapshot_sender.c and snapshot_receiver.c in MODE raft and MODE primary,
- * and multi/site_transfer.c in MODE multi. */
+ * and multi/replication/site_transfer.c in MODE multi. */
 #pragma once
 
 #include "shard/catch_up/ranges.h"

@@ -4,6 +4,7 @@
 
 #include "shard/evict/evict.h"
 #include "shard/evict/history.h"
+#include "shard/mode.h"
 #include "shard/shard_state.h"
 #include "store/last_lookup.h"
 
@@ -40,7 +41,7 @@ static struct instant request_time(const struct shard *s)
 /* The evictor of a MODE multi shard receives the writes anyway, so only reads are reported. */
 static bool must_report_access(const struct shard *s)
 {
-    if (s->site == NULL) return s->leader_term.v == 0;
+    if (!mode_merges_writes(s)) return s->leader_term.v == 0;
     return s->evict.state != NULL && s->evict.state->evictor.defers && s->eval.read_time.ms != 0;
 }
 

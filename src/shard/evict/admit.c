@@ -33,7 +33,7 @@ enum shard_refusal admit_check_growth(const struct shard *s)
     if (ev->budget.is_full && exceeds_allowance(s) &&
         (s->evict.options.policy == EVICT_NONE || ev->budget_index.v == raft_last_index(s->raft).v))
         return SHARD_OVER_LIMIT;
-    return MUTATED(s->config.evict_bugs.never_waits) ? SHARD_ACCEPTED : SHARD_EVICTING;
+    return IS_MUTANT(s->config.mutant, evict_never_waits) ? SHARD_ACCEPTED : SHARD_EVICTING;
 }
 
 /* Returns whether an argument is so large that its key would displace all other keys, and

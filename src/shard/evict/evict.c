@@ -4,14 +4,12 @@
 #include "shard/evict/evict.h"
 
 #include "base/mutation.h"
-#include "shard/corruption.h"
 #include "shard/evict/admit.h"
 #include "shard/evict/limit.h"
 #include "shard/evict/score.h"
 #include "shard/evict/size.h"
-#include "shard/multi/site.h"
-#include "shard/reshard/hooks.h"
-#include "store/multi/replica_size.h"
+#include "shard/txn/hooks.h"
+#include "store/replica_size.h"
 
 enum {
     /* The number of items that one iteration removes, in addition to the number of items
@@ -86,7 +84,8 @@ bool evict_has_dead_pages(struct shard *s)
 {
     struct bytes key;
 
-    return !MUTATED(s->config.evict_bugs.ignores_dead) && store_find_deleted_tree(s->store, &key);
+    return !IS_MUTANT(s->config.mutant, evict_ignores_dead) &&
+           store_find_deleted_tree(s->store, &key);
 }
 
 static struct effect make_eviction_effect(const struct victim *v)
@@ -102,20 +101,20 @@ static struct effect make_eviction_effect(const struct victim *v)
 static void evict_key(struct shard *s, const struct victim *v)
 {
     struct effect e = make_eviction_effect(v);
-    const struct evict_bugs *bugs = &s->config.evict_bugs;
     struct eviction *ev = s->evict.state;
-    const bool bug_untracked = MUTATED(bugs->untracked) && notifications_is_tracking(s);
+    const bool bug_untracked = IS_MUTANT(s->config.mutant, evict_untracked) &&
+                               notifications_is_tracking(s);
 
-    if (MUTATED(bugs->like_del)) e.flags = 0;
+    if (IS_MUTANT(s->config.mutant, evict_like_del)) e.flags = 0;
     if (bug_untracked) s->config.notifications->is_tracking = false;
-    if (MUTATED(bugs->unlogged)) {
+    if (IS_MUTANT(s->config.mutant, evict_unlogged)) {
         store_stage(s->store, s->next_entry.index, &e);
         size_item_log(s, false);
     } else {
         s->view.emit(s, &e);
     }
     if (bug_untracked) s->config.notifications->is_tracking = true;
-    if (MUTATED(bugs->ignores_staged)) {
+    if (IS_MUTANT(s->config.mutant, evict_ignores_staged)) {
         ev->hidden_bytes = (MUTATED(ev->hidden_index.v > s->applied.v) ? ev->hidden_bytes : 0) +
                            v->bytes;
         ev->hidden_index = s->next_entry.index;
@@ -125,8 +124,8 @@ static void evict_key(struct shard *s, const struct victim *v)
 
 static void sweep_dead_pages(struct shard *s)
 {
-    if (s->site != NULL) site_mark_entry_local(s);
-    expiry_sweep_dead_pages(s, store_staged_count(s->store) + 1);
+    if (HAS_HOOK(s, mark_entry_local)) s->mode->hooks.mark_entry_local(s);
+    s->ops->sweep_dead_pages(s, store_staged_count(s->store) + 1);
 }
 
 /* Logs one entry that reduces the data size. A collection with pages ends the entry,
@@ -139,7 +138,7 @@ static enum victim_search log_eviction_entry(struct shard *s)
     struct eviction *ev = s->evict.state;
     struct victim v;
 
-    evaluation_begin_entry(s, s->wall);
+    s->ops->begin_entry(s, s->wall);
     const uint64_t bytes_before = ev->size.bytes, over_limit = bytes_over_limit(s);
     const int64_t score_min = over_limit > 0 ? EVICT_SCORE_MIN : ev->orders.score_min;
     uint64_t excess = over_limit > 0 ? over_limit : excess_bytes(s);
@@ -151,9 +150,9 @@ static enum victim_search log_eviction_entry(struct shard *s)
         if (v.is_crdt_collection) break;
     }
     /* In MODE multi, each replica sweeps its own pages, in an entry that is not replicated. */
-    const bool may_sweep = s->site == NULL || !s->site->is_stamped;
+    const bool may_sweep = !mode_merges_writes(s) || !s->mode->merge->status(s).is_entry_replicated;
     if (may_sweep && evict_has_dead_pages(s)) sweep_dead_pages(s);
-    evaluation_end_entry(s, READ_ANY, &condition);
+    s->ops->end_entry(s, READ_ANY, &condition);
     if (ev->size.bytes < bytes_before) orders_record_progress(s, bytes_before - ev->size.bytes);
     return search;
 }
@@ -186,11 +185,11 @@ static bool can_log_evictions(struct shard *s, const struct wal *wal)
     static const struct shard_request none = {.n_commands = 0};
 
     /* The size of a MODE multi replica does not include uncommitted changes. */
-    if (s->site != NULL && (!s->site->ready || !site_can_append(s) || s->site->memtable_is_paused ||
-                            store_has_staged(s->store) || reshard_is_key_frozen(s, BYTES_OF("")) ||
-                            seal_stops_cleanup(s)))
+    if (mode_merges_writes(s) &&
+        (!s->mode->merge->status(s).may_evict || store_has_staged(s->store) ||
+         s->ops->is_key_frozen(s, BYTES_OF("")) || s->ops->seal_stops_cleanup(s)))
         return false;
-    return shard_check_can_write(s, &none) == SHARD_ACCEPTED && wal_has_space(wal) &&
+    return s->ops->check_can_write(s, &none) == SHARD_ACCEPTED && wal_has_space(wal) &&
            (!store_has_frozen_memtable(s->store) || mem_has_space(s->config.mem, 0));
 }
 
@@ -257,17 +256,19 @@ static struct instant evict_replica_keys(struct shard *s, const struct wal *wal)
     for (uint64_t items = 0; search == VICTIM_FOUND && excess_bytes(s) > 0;) {
         if (items >= REPLICA_ITEMS_PER_ITERATION || !can_log_evictions(s, wal)) break;
         const struct log_index last = raft_last_index(s->raft);
-        if (!corruption_site_try(s, log_replica_entry, &(struct replica_eviction){s, &search}) ||
+        if (!s->ops->try_reads(s, log_replica_entry, &(struct replica_eviction){s, &search}) ||
             (search == VICTIM_FOUND && raft_last_index(s->raft).v == last.v))
             search = VICTIM_RETRY_LATER;
-        items += ENTRY_ITEMS + (s->site->is_stamped ? s->site->n_changes : KEYS_PER_ENTRY);
+        const struct merge_status last_entry = s->mode->merge->status(s);
+        items += ENTRY_ITEMS +
+                 (last_entry.is_entry_replicated ? last_entry.n_entry_changes : KEYS_PER_ENTRY);
     }
     const struct instant wake = end_evictions(s, search, raft_last_index(s->raft).v > first.v);
     /* The evictor's entries wake a replica that defers. */
     return ev->evictor.defers && search == VICTIM_RETRY_LATER ? (struct instant){0} : wake;
 }
 
-/* Implements the deliberate bug evict_bugs.on_follower. */
+/* Implements the mutant evict_on_follower. */
 static void evict_on_follower(struct shard *s)
 {
     const uint64_t limit = shard_data_limit(s);
@@ -291,7 +292,7 @@ static void update_size_item(struct shard *s)
 {
     struct shard_reply_condition condition;
 
-    evaluation_begin_entry(s, s->wall);
+    s->ops->begin_entry(s, s->wall);
     if (!evict_is_configured(s)) {
         size_item_log_removal(s);
         evict_free_state(s);
@@ -301,7 +302,7 @@ static void update_size_item(struct shard *s)
         size_item_continue_count(s);
         size_item_log(s, is_new);
     }
-    evaluation_end_entry(s, READ_ANY, &condition);
+    s->ops->end_entry(s, READ_ANY, &condition);
 }
 
 /* Continues to measure a MODE multi replica, or stops, and decides whether the replica evicts.
@@ -314,7 +315,8 @@ static struct instant update_replica(struct shard *s)
         return (struct instant){0};
     }
     if (s->evict.state == NULL) create_eviction_state(s, (struct data_size){0});
-    const bool may_count = !s->site->is_switching_store && !store_is_pinned(s->store);
+    const bool may_count = !s->mode->merge->status(s).is_switching_store &&
+                           !store_is_pinned(s->store);
     if (may_count) replica_size_continue_count(s->store, REPLICA_COUNT_STEPS);
     evict_load_replica_size(s);
     const struct instant wake = evictor_update(s);
@@ -337,11 +339,13 @@ static bool take_budget_request(struct shard *s)
 
 void evict_step(struct shard *s, const struct wal *wal, struct shard_out *out)
 {
-    if (MUTATED(s->config.evict_bugs.on_follower) && s->leader_term.v == 0) evict_on_follower(s);
+    if (IS_MUTANT(s->config.mutant, evict_on_follower) && s->leader_term.v == 0)
+        evict_on_follower(s);
     if (!s->is_ready) return;
-    evaluation_flush_shared_entry(s);
+    s->ops->flush_shared_entry(s);
     const bool writes_wait = admit_check_growth(s) == SHARD_EVICTING;
-    const struct instant replica_wake = s->site != NULL ? update_replica(s) : (struct instant){0};
+    const struct instant replica_wake = mode_merges_writes(s) ? update_replica(s)
+                                                              : (struct instant){0};
     if (is_size_ready(s) && excess_bytes(s) == 0) {
         record_search_result(s, VICTIM_FOUND);
     } else if (!can_log_evictions(s, wal)) {
@@ -350,8 +354,8 @@ void evict_step(struct shard *s, const struct wal *wal, struct shard_out *out)
          * they do not fail with OOM. */
         if (s->evict.state != NULL) s->evict.state->writes_wait_since.ns = 0;
     } else if (is_size_ready(s)) {
-        out->wake = s->site != NULL ? evict_replica_keys(s, wal) : evict_keys(s, wal);
-    } else if (s->site == NULL) {
+        out->wake = mode_merges_writes(s) ? evict_replica_keys(s, wal) : evict_keys(s, wal);
+    } else if (!mode_merges_writes(s)) {
         update_size_item(s);
         out->wake = s->now;
     }

@@ -13,7 +13,7 @@
  *      (admit.h).
  *
  * The limit is not enforced until the existing data has been counted. A MODE multi replica has
- * no size item, and measures its own store (store/multi/replica_size.h). */
+ * no size item, and measures its own store (store/replica_size.h). */
 #pragma once
 
 #include "shard/evict/evictor.h"
@@ -42,7 +42,7 @@ struct eviction {
      * that time. Any later entry may change that result. Otherwise 0. */
     struct log_index exhausted_index;
     struct instant writes_wait_since; /* Since when writes have waited for eviction, or 0. */
-    /* For the deliberate bug evict_bugs.ignores_staged: the bytes that were evicted up to
+    /* For the mutant evict_ignores_staged: the bytes that were evicted up to
      * the uncommitted entry `hidden_index`. */
     uint64_t hidden_bytes;
     struct log_index hidden_index;

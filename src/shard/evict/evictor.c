@@ -7,8 +7,8 @@
 #include "shard/evict/access.h"
 #include "shard/evict/admit.h"
 #include "shard/evict/evict.h"
-#include "shard/multi/site.h"
 #include "shard/rtt.h"
+#include "shard/txn/hooks.h"
 
 enum {
     PATIENCE_MS = 600,
@@ -42,20 +42,22 @@ static uint32_t count_lower_peers(const struct shard *s, struct server_id *lowes
     uint32_t n = 0;
 
     *lowest = s->config.self;
-    for (uint32_t i = 0; causal_get_peer_status(s->site->causal, i, s->now, &peer); i++) {
+    for (uint32_t i = 0; causal_get_peer_status(s->mode->merge->status(s).causal, i, s->now, &peer);
+         i++) {
         if (peer.id.v > s->config.self.v || is_leaving(s, peer.id)) continue;
-        if (!is_working_peer(&peer) && !MUTATED(s->config.evict_bugs.never_alone)) continue;
+        if (!is_working_peer(&peer) && !IS_MUTANT(s->config.mutant, evict_never_alone)) continue;
         if (peer.id.v < lowest->v) *lowest = peer.id;
         n++;
     }
-    return MUTATED(s->config.evict_bugs.everywhere) ? 0 : n;
+    return IS_MUTANT(s->config.mutant, evict_everywhere) ? 0 : n;
 }
 
 static bool is_connected_to(const struct shard *s, struct server_id id)
 {
     struct causal_peer_status peer;
 
-    for (uint32_t i = 0; causal_get_peer_status(s->site->causal, i, s->now, &peer); i++)
+    for (uint32_t i = 0; causal_get_peer_status(s->mode->merge->status(s).causal, i, s->now, &peer);
+         i++)
         if (peer.id.v == id.v) return is_working_peer(&peer);
     return false;
 }
@@ -66,7 +68,7 @@ static bool update_starvation(struct shard *s, bool writes_wait)
     struct evictor_starvation *x = &s->evict.state->evictor.starvation;
     const uint64_t bytes = s->evict.state->size.bytes;
 
-    if (!writes_wait || MUTATED(s->config.evict_bugs.starves)) {
+    if (!writes_wait || IS_MUTANT(s->config.mutant, evict_starves)) {
         *x = (struct evictor_starvation){0};
         return false;
     }
@@ -98,7 +100,7 @@ struct instant evictor_update(struct shard *s)
     const struct instant takeover_at = {v->waiting_since.ns +
                                         (rank < RANK_MAX ? rank : RANK_MAX) * patience_ns(s)};
     if (update_starvation(s, writes_wait) || (writes_wait && s->now.ns >= takeover_at.ns))
-        v->has_taken_over = !MUTATED(s->config.evict_bugs.never_alone);
+        v->has_taken_over = !IS_MUTANT(s->config.mutant, evict_never_alone);
     if (rank == 0) v->has_taken_over = false;
 
     const bool defers = (rank > 0 && !v->has_taken_over) || is_leaving(s, s->config.self);
@@ -141,7 +143,7 @@ struct server_id shard_expected_evictor(const struct shard *s)
 {
     const struct eviction *ev = s->evict.state;
 
-    if (s->site == NULL) return shard_leader(s);
+    if (!mode_merges_writes(s)) return shard_leader(s);
     if (ev == NULL || is_leaving(s, s->config.self)) return (struct server_id){0};
     return ev->evictor.defers ? ev->evictor.expected : s->config.self;
 }

@@ -3,10 +3,10 @@
 #include "shard/evict/size.h"
 
 #include "base/mutation.h"
-#include "shard/corruption.h"
 #include "shard/evict/evict.h"
 #include "shard/evict/limit.h"
-#include "shard/shard_internal.h"
+#include "shard/txn/hooks.h"
+#include "store/corruption.h"
 
 enum { COUNT_STEPS_MAX = 2048 }; /* The items that one iteration counts, in about 1 ms. */
 
@@ -47,7 +47,7 @@ void size_item_continue_count(struct shard *s)
                              is_limited ? 1 + (uint32_t)work->apply_max : COUNT_STEPS_MAX);
     /* If this step of the count has met a corrupt record and a healthy replica may take over,
      * discard the step. The next leader repeats it. */
-    if (!corruption_delays_request(s)) s->evict.state->size = next;
+    if (!s->ops->delays_for_corruption(s)) s->evict.state->size = next;
 }
 
 void size_item_restart_count(struct shard *s)
@@ -61,7 +61,7 @@ static void log_size_effect(struct shard *s, struct effect e)
 {
     e.flags |= EFFECT_SYSTEM;
     e.key = (struct bytes){size_key, sizeof size_key};
-    shard_append_effect(s, &e);
+    s->ops->append_effect(s, &e);
     store_stage(s->store, s->next_entry.index, &e);
 }
 
@@ -90,6 +90,6 @@ bool size_item_add_entry_changes(struct shard *s)
     const struct data_size before = *size;
 
     data_size_add_entry(s->store, s->next_entry.index, size,
-                        MUTATED(s->config.evict_bugs.pages_uncounted));
+                        IS_MUTANT(s->config.mutant, evict_pages_uncounted));
     return size->bytes != before.bytes || size->counted_upto != before.counted_upto;
 }

@@ -5,12 +5,11 @@
 #include <string.h>
 
 #include "base/mutation.h"
+#include "data/multi/crdt_collection.h"
 #include "shard/evict/evict.h"
 #include "shard/evict/history.h"
 #include "shard/evict/score.h"
-#include "shard/multi/site.h"
-#include "shard/reshard/hooks.h"
-#include "shard/shard_internal.h"
+#include "shard/txn/hooks.h"
 #include "store/corruption.h"
 #include "store/data_size.h"
 #include "store/fetch.h"
@@ -52,20 +51,21 @@ void victims_free(struct victims *v)
 
 static bool needs_ttl(const struct shard *s)
 {
-    return evict_is_volatile(s->evict.options.policy) && !MUTATED(s->config.evict_bugs.without_ttl);
+    return evict_is_volatile(s->evict.options.policy) &&
+           !IS_MUTANT(s->config.mutant, evict_without_ttl);
 }
 
 /* In MODE multi, the stored time is that of the key's next cleanup, which need not be a TTL. */
 static bool has_ttl(struct shard *s, struct bytes key, struct item item)
 {
-    if (item.expires_at_ms == 0 || s->site == NULL) return item.expires_at_ms != 0;
-    site_resolve_value(s, key, &item);
+    if (item.expires_at_ms == 0 || !mode_merges_writes(s)) return item.expires_at_ms != 0;
+    s->mode->merge->resolve_value(s, key, &item);
     return item.expires_at_ms != 0;
 }
 
 static bool is_locked(const struct shard *s, struct bytes key)
 {
-    return txn_is_key_locked(s, key) && !MUTATED(s->config.evict_bugs.claimed);
+    return txn_is_key_locked(s, key) && !IS_MUTANT(s->config.mutant, evict_claimed);
 }
 
 static bool uses_history(const struct shard *s)
@@ -114,14 +114,14 @@ static bool try_select_victim(struct shard *s, struct bytes key, uint64_t rank_m
                        rank = history_coldness(s->evict.access_history, hash);
         if (rank < rank_min || !has_score_min(s, hash, rank)) return false;
     }
-    if (is_locked(s, key) || closed_prefix_refuses_key(s, key, true)) return false;
-    if (reshard_is_key_frozen(s, key) || !find_unless_deferred(s, key, &item)) return false;
+    if (is_locked(s, key) || s->ops->is_key_closed(s, key, true)) return false;
+    if (s->ops->is_key_frozen(s, key) || !find_unless_deferred(s, key, &item)) return false;
     if (item.type == ITEM_TOMBSTONE || (needs_ttl(s) && !has_ttl(s, key, item))) return false;
     if (!uses_history(s) &&
         (rank_of_item(s, &item) < rank_min || !has_score_min(s, 0, rank_of_item(s, &item))))
         return false;
     *out = (struct victim){key, item.type, data_size_of_key(key.len, item.value.len),
-                           s->site != NULL && meta_is_crdt_collection(item.meta)};
+                           mode_merges_writes(s) && meta_is_crdt_collection(item.meta)};
     return true;
 }
 
@@ -184,7 +184,7 @@ static void sample_keys(struct shard *s, struct victims *v, struct key_position 
     x->needs_ttl = needs_ttl(s);
     /* In MODE multi, only the item shows whether a key is a tombstone. */
     x->reads_items = x->needs_ttl || s->evict.options.policy == EVICT_LRM || !scan.omits_staged ||
-                     s->site != NULL;
+                     mode_merges_writes(s);
     memset(x->ranks, 0, sizeof x->ranks);
     for (uint32_t i = 0; i < VICTIMS_CURSORS; i++) {
         x->keys.n_max = x->keys.n + CURSOR_KEYS_MIN + CURSOR_KEYS_STEP * i;

@@ -50,7 +50,7 @@ static void emit_item(struct shard *s, struct bytes key, struct bytes value)
                 exists && old.value.len >= sizeof(uint64_t) ? load_u64be(old.value.at) + 1 : 0);
     if (value.len > 0) memcpy(stored + skip, value.at, value.len);
     const struct effect e = make_put_effect(key, (struct bytes){stored, skip + value.len}, exists);
-    shard_emit_effect(s, &e);
+    s->ops->emit_effect(s, &e);
 }
 
 /* ---- the write record ---- */
@@ -71,7 +71,7 @@ static enum shard_refusal create_write_record(struct shard *s)
     struct shard_reply_condition condition;
 
     effect_encode(&effects, &e);
-    const enum shard_refusal refusal = shard_propose_effects(s, buf_bytes(&effects), &condition);
+    const enum shard_refusal refusal = s->ops->propose_effects(s, buf_bytes(&effects), &condition);
     buf_free(&effects);
     s->untracked_term.v = 0;
     return refusal;
@@ -100,7 +100,8 @@ bool mirror_awaits_commit(struct shard *s)
 {
     struct item item;
 
-    if (!mode_has(s, CAPABILITY_MIRROR) || MUTATED(s->config.mirror_bugs.acks_early)) return false;
+    if (!mode_has(s, CAPABILITY_MIRROR) || IS_MUTANT(s->config.mutant, mirror_acks_early))
+        return false;
     if (s->evict.options.is_mirror) return true;
     return s->untracked_term.v != s->leader_term.v &&
            !is_write_record_final(s, find_write_record(s, &item), &item);
@@ -126,7 +127,7 @@ static bool has_write_command(const struct shard_request *q, bool counts_scripts
 void mirror_record_client_write(struct shard *s, const struct shard_request *q)
 {
     if (q->is_import || !has_write_command(q, true) || !mirror_tracks_writes(s)) return;
-    if (!MUTATED(s->config.mirror_bugs.untracked)) mirror_set_write_record(s, true);
+    if (!IS_MUTANT(s->config.mutant, mirror_untracked)) mirror_set_write_record(s, true);
 }
 
 bool mirror_has_write_record(struct shard *s)
@@ -184,11 +185,10 @@ enum shard_refusal mirror_check_request(struct shard *s, const struct shard_requ
 
 enum error_code shard_mirror_refusal(const struct shard *s, const struct shard_request *q)
 {
-    const struct mirror_bugs *bugs = &s->config.mirror_bugs;
-
     if (q->is_import == s->evict.options.is_mirror || !has_write_command(q, q->is_import))
         return ERROR_NONE;
-    if (q->is_import) return MUTATED(bugs->unfenced) ? ERROR_NONE : ERROR_NOT_MIRROR;
+    if (q->is_import)
+        return IS_MUTANT(s->config.mutant, mirror_unfenced) ? ERROR_NONE : ERROR_NOT_MIRROR;
     return ERROR_MIRROR;
 }
 
@@ -204,7 +204,7 @@ static void run_position_command(struct shard *s, const struct command_call *cal
 
     if (name.len == 0 || name.len >= sizeof scratch ||
         (advances && call->args[4].len >= sizeof scratch)) {
-        shard_reply_error(s, call->reply, ERROR_POSITION_SIZE, NULL);
+        s->ops->reply_error(s, call->reply, ERROR_POSITION_SIZE, NULL);
         return;
     }
     memcpy(scratch + 1, name.at, name.len);
@@ -212,11 +212,12 @@ static void run_position_command(struct shard *s, const struct command_call *cal
     const bool found = find_item(s, key, &item);
     const struct bytes stored = found ? item.value : BYTES_OF("");
 
-    evaluation_record_read(s, found, &item);
+    s->ops->record_read(s, found, &item);
     if (!advances) {
         reply_bulk(call->reply, stored);
-    } else if (!bytes_equal(stored, call->args[3]) && !MUTATED(s->config.mirror_bugs.unchecked)) {
-        shard_reply_error(s, call->reply, ERROR_POSITION_MOVED, NULL);
+    } else if (!bytes_equal(stored, call->args[3]) &&
+               !IS_MUTANT(s->config.mutant, mirror_unchecked)) {
+        s->ops->reply_error(s, call->reply, ERROR_POSITION_MOVED, NULL);
     } else {
         if (mode_has(s, CAPABILITY_MERGES_WRITES) && !mirror_has_write_record(s))
             mirror_set_write_record(s, false);
@@ -231,7 +232,7 @@ static void run_written_command(struct shard *s, const struct command_call *call
     struct item item;
     const enum write_record record = find_write_record(s, &item);
 
-    evaluation_record_read(s, false, NULL);
+    s->ops->record_read(s, false, NULL);
     reply_int(call->reply, mirror_was_written(s));
     if (call->command->id == COMMAND_MIRROR_RESET && record == RECORD_WRITTEN)
         mirror_set_write_record(s, false);
@@ -243,7 +244,7 @@ static bool has_current_token(const struct shard *s, int64_t token)
     const struct meta_shard *record = m != NULL ? meta_shard(m, s->config.group) : NULL;
 
     return record == NULL || record->import_token == (uint64_t)token ||
-           MUTATED(s->config.mirror_bugs.ignores_token);
+           IS_MUTANT(s->config.mutant, mirror_ignores_token, mirror_paxos_ignores_token);
 }
 
 static enum error_code write_effects(struct shard *s, const struct command_call *call)
@@ -269,7 +270,7 @@ static void run_write_command(struct shard *s, const struct command_call *call)
     const enum error_code refusal = write_effects(s, call);
     *call->aborted = refusal != ERROR_NONE;
     if (refusal != ERROR_NONE)
-        shard_reply_error(s, call->reply, refusal, NULL);
+        s->ops->reply_error(s, call->reply, refusal, NULL);
     else
         reply_ok(call->reply);
 }
@@ -280,13 +281,13 @@ void mirror_run_command(void *ctx, const struct command_call *call)
 
     s->eval.must_confirm_leader = true;
     if ((call->command->flags & CF_WRITE) != 0 && !call->is_import)
-        shard_reply_error(s, call->reply, ERROR_NOT_IMPORT, NULL);
+        s->ops->reply_error(s, call->reply, ERROR_NOT_IMPORT, NULL);
     else if (call->command->id == COMMAND_MIRROR_APPLY && !mode_has(s, CAPABILITY_LEADER))
-        shard_reply_error(s, call->reply, ERROR_MIRROR_APPLY_MODE, NULL);
+        s->ops->reply_error(s, call->reply, ERROR_MIRROR_APPLY_MODE, NULL);
     else if (call->command->id == COMMAND_MIRROR_APPLY)
         mirror_apply(s, call);
     else if (call->command->id == COMMAND_MIRROR_ADVANCE && mode_has(s, CAPABILITY_SLOT_OWNERS))
-        shard_reply_error(s, call->reply, ERROR_POSITION_MODE, NULL);
+        s->ops->reply_error(s, call->reply, ERROR_POSITION_MODE, NULL);
     else if (call->command->id == COMMAND_MIRROR_WRITE)
         run_write_command(s, call);
     else if (mirror_is_record_command(call->command))

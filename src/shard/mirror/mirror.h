@@ -22,7 +22,7 @@
  *      only for the commit. Otherwise it could neither follow nor be promoted. The clients'
  *      writes from before MIRROR yes still wait for ACK.
  *
- * shard/multi/site_mirror.h has the rules of MODE multi.
+ * shard/multi/replication/site_mirror.h has the rules of MODE multi.
  *
  * The state is kept in system items (data/item.h), which a flush does not delete:
  *
@@ -35,7 +35,7 @@
 #pragma once
 
 #include "base/mutation.h"
-#include "shard/shard_internal.h"
+#include "shard/txn/hooks.h"
 
 /* Returns whether the leader must check that its MIRROR option is current before a client's write,
  * and record the first such write after a promotion (M4 and M5 above). */
@@ -64,7 +64,8 @@ void mirror_run_command(void *ctx, const struct command_call *call);
 /* Returns whether keys and hash fields stay stored after their TTL (M2). */
 static inline bool mirror_keeps_expired_keys(const struct shard *s)
 {
-    return s->evict.options.is_mirror && !MUTATED(s->config.mirror_bugs.expires);
+    return s->evict.options.is_mirror &&
+           !IS_MUTANT(s->config.mutant, mirror_expires, mirror_collection_expires);
 }
 
 /* Returns whether any of the mirror rules above may apply to the request. For most requests, none

@@ -10,8 +10,8 @@
 #include "meta/meta.h"
 #include "shard/keyspace_error.h"
 #include "shard/mirror/mirror.h"
-#include "shard/mirror/mirror_portable.h"
-#include "shard/reshard/hooks.h"
+#include "shard/txn/hooks.h"
+#include "shard/txn/mirror_portable.h"
 
 enum { CONTACT_BYTES = 2 * sizeof(uint64_t) };
 
@@ -58,8 +58,8 @@ static enum error_code check_key_writable(struct shard *s, struct bytes key)
     const struct meta *m = s->config.meta;
 
     if (m != NULL && !meta_group_owns_key(m, s->config.group, key)) return ERROR_EFFECTS_FOREIGN;
-    return closed_prefix_refuses_key(s, key, true) || reshard_is_key_frozen(s, key) ? ERROR_CLOSED
-                                                                                    : ERROR_NONE;
+    return s->ops->is_key_closed(s, key, true) || s->ops->is_key_frozen(s, key) ? ERROR_CLOSED
+                                                                                : ERROR_NONE;
 }
 
 static enum error_code check_effect_keys(void *ctx, const struct effect *e)
@@ -69,11 +69,10 @@ static enum error_code check_effect_keys(void *ctx, const struct effect *e)
 
     /* No claim covers all keys. */
     if (e->kind == EFFECT_FLUSH && s->eval.request->is_cross_shard) return ERROR_MIRROR_FLUSH;
-    if (e->kind == EFFECT_FLUSH)
-        return shard_reshard_find_seal(s, &seal) ? ERROR_CLOSED : ERROR_NONE;
+    if (e->kind == EFFECT_FLUSH) return s->ops->find_seal(s, &seal) ? ERROR_CLOSED : ERROR_NONE;
     const enum error_code refusal = check_key_writable(s, e->key);
     if (refusal != ERROR_NONE || e->kind != EFFECT_RENAME) return refusal;
-    if (source_will_separate_keys(s, e->key, e->value)) return ERROR_CLOSED;
+    if (s->view.reshard_separates(s, e->key, e->value)) return ERROR_CLOSED;
     return check_key_writable(s, e->value);
 }
 
@@ -87,7 +86,7 @@ static enum error_code emit_portable_effect(void *ctx, const struct effect *e)
     if (!mirror_keeps_portable_items(s)) return ERROR_EFFECTS_INVALID;
     if (portable_effect_key(e, &name))
         refusal = check_key_writable(s, name);
-    else if (e->key.at[0] == SYSTEM_LOCK && shard_reshard_find_seal(s, &seal))
+    else if (e->key.at[0] == SYSTEM_LOCK && s->ops->find_seal(s, &seal))
         refusal = ERROR_CLOSED;
     return refusal != ERROR_NONE ? refusal : mirror_emit_portable(s, e);
 }
@@ -97,11 +96,11 @@ static void emit_system_item(struct shard *s, struct bytes key, struct bytes val
     struct item old;
     const bool exists = store_find_system_item(s->store, key, &old);
 
-    shard_emit_effect(s, &(struct effect){.kind = EFFECT_PUT,
-                                          .flags = EFFECT_SYSTEM | (exists ? 0 : EFFECT_CREATED),
-                                          .type = ITEM_STRING,
-                                          .key = key,
-                                          .value = value});
+    s->ops->emit_effect(s, &(struct effect){.kind = EFFECT_PUT,
+                                            .flags = EFFECT_SYSTEM | (exists ? 0 : EFFECT_CREATED),
+                                            .type = ITEM_STRING,
+                                            .key = key,
+                                            .value = value});
 }
 
 /* Empties the cursors that earlier shards have left from an incomplete snapshot. After the next
@@ -153,9 +152,9 @@ static enum error_code check_cursor(struct shard *s, const struct command_call *
     if (call->args[4].len > MIRROR_CURSOR_MAX) return ERROR_POSITION_SIZE;
     const bool found = store_find_system_item(s->store, cursor_item_key(key, call->args[2], false),
                                               &item);
-    evaluation_record_read(s, found, &item);
+    s->ops->record_read(s, found, &item);
     return bytes_equal(found ? item.value : BYTES_OF(""), call->args[3]) ||
-                   MUTATED(s->config.mirror_bugs.ignores_cursor)
+                   IS_MUTANT(s->config.mutant, mirror_ignores_cursor)
                ? ERROR_NONE
                : ERROR_POSITION_MOVED;
 }
@@ -198,7 +197,7 @@ void mirror_apply(struct shard *s, const struct command_call *call)
                                         : apply_mirrored_effects(s, call);
     *call->aborted = refusal != ERROR_NONE;
     if (refusal != ERROR_NONE)
-        shard_reply_error(s, call->reply, refusal, NULL);
+        s->ops->reply_error(s, call->reply, refusal, NULL);
     else
         reply_ok(call->reply);
 }
@@ -258,7 +257,7 @@ void mirror_reply_status(struct shard *s, const struct command_call *call)
     const bool found = store_find_system_item(
         s->store, cursor_item_key(key, own_cursor_name(s, name), false), &item);
 
-    evaluation_record_read(s, false, NULL);
+    s->ops->record_read(s, false, NULL);
     reply_map(r, PAIRS);
     reply_map_field_str(r, "name", name);
     reply_bulk_str(r, "cursor");

@@ -32,7 +32,7 @@ static bool find_item(struct shard *s, struct bytes name, uint32_t number, struc
     out->key_len = 2 + name.len + format_i64((char *)out->key + 2 + name.len, number);
     out->exists = store_find_system_item(s->store, (struct bytes){out->key, out->key_len}, &item);
     out->value = out->exists ? item.value : BYTES_OF("");
-    evaluation_record_read(s, out->exists, &item);
+    s->ops->record_read(s, out->exists, &item);
     return out->exists;
 }
 
@@ -48,7 +48,7 @@ static void emit_item(struct shard *s, const struct record_item *old, struct byt
         e.type = ITEM_STRING;
         e.value = value;
     }
-    shard_emit_effect(s, &e);
+    s->ops->emit_effect(s, &e);
 }
 
 /* The name must start with the shard's keyspace, so that a client with outdated database numbers
@@ -91,7 +91,7 @@ static enum error_code store_record(struct shard *s, const struct command_call *
     if (value.len > RECORD_BYTES_MAX) return ERROR_RECORD_SIZE;
     (void)find_item(s, name, 0, &item);
     if (call->n_args == 5 && !has_expected_start(item.value, call->args[4]) &&
-        !MUTATED(s->config.mirror_bugs.ignores_record))
+        !IS_MUTANT(s->config.mutant, mirror_ignores_record))
         return ERROR_POSITION_MOVED;
     for (uint32_t i = 0; find_item(s, name, i, &item) || at < value.len; i++) {
         const size_t len = min_u64(value.len - at, SYSTEM_VALUE_MAX);
@@ -144,7 +144,7 @@ void mirror_run_record_command(struct shard *s, const struct command_call *call)
         refusal = call->command->id == COMMAND_MIRROR_STORE ? store_record(s, call)
                                                             : fence_record(s, call);
     if (refusal != ERROR_NONE)
-        shard_reply_error(s, call->reply, refusal, NULL);
+        s->ops->reply_error(s, call->reply, refusal, NULL);
     else
         reply_ok(call->reply);
 }

@@ -36,11 +36,10 @@
 #include "data/multi/stream_batch.h"
 #include "replication/multi/causal.h"
 #include "script/merge.h"
-#include "shard/multi/recovery/site_unsent.h"
-#include "shard/multi/site_budget.h"
-#include "shard/shard_internal.h"
-#include "store/multi/cell_decoder.h"
-#include "store/multi/crdt_collections.h"
+#include "shard/replica/shard_internal.h"
+#include "shard/replica/site_budget.h"
+#include "store/crdt_collections.h"
+#include "store/disk/cell_decoder.h"
 
 /* Log entries that were read back from the WAL because they are no longer in memory. */
 struct site_wal_cache {
@@ -135,12 +134,27 @@ struct site_intent {
     struct buf encoded;
 };
 
+struct site_unsent {
+    enum site_unsent_state state;
+    uint8_t causes; /* The causes of unsent writes that are being handled, or have been. */
+    bool is_reading_wal, has_read_failed;
+    /* The current pass over the entries. `next` is 0 if no pass has begun. */
+    struct log_index next;
+    uint32_t next_orphan;
+    bool has_skipped; /* The pass has met an entry that no peer could apply. */
+    /* The peers that have been reachable, with a known version vector, during the whole pass. */
+    uint32_t n_reports;
+    bool has_all_reports;
+    struct dot awaited; /* The last write of the unacknowledged message; `n` is 0 if none. */
+    struct instant resend_at;
+};
+
 struct site {
     /* The keyspace uses last-writer-wins. This never changes, because the other conflict
      * policies store data in a different form. */
     bool is_lww;
     enum policy_conflict conflict_policy;
-    bool strict, has_whole_documents;
+    bool has_whole_documents;
     /* Lua source of the script that merges concurrent values (option `CONFLICT merge`);
      * empty for other conflict policies. */
     struct buf merge_source;
@@ -707,22 +721,6 @@ void site_remote_on_iteration(struct shard *s, struct shard_out *out);
 /* Releases the entry that is being validated or applied. */
 void site_remote_free(struct shard *s);
 
-/* ---- site_budget.c: a replica's share of the server's budget ---- */
-
-enum { SITE_UNIT_BYTES = 1024 }; /* Bytes of data per unit of work. */
-/* Returns whether the server has the memory and log space to apply received entries. */
-bool site_budget_has_space(const struct shard *s);
-/* Returns whether the replica may start a step of work now. */
-bool site_budget_allows_step(const struct shard *s);
-/* Returns the units of work in one step. */
-uint64_t site_budget_step_units(const struct shard *s);
-/* Records work that the replica has done. */
-void site_budget_spend(struct shard *s, uint64_t units);
-/* Adds the replica to the queue of those with work left, unless it is already there. */
-void site_budget_enqueue(struct shard *s);
-/* Removes the replica from the queue of those with work left. */
-void site_budget_dequeue(struct shard *s);
-
 /* ---- site.c ---- */
 /* Creates the replication state machine (struct causal) from the output of causal_save().
  * Returns NULL if `saved` is malformed. */
@@ -824,3 +822,96 @@ void site_record_merge_error(struct shard *s, struct bytes key, struct bytes why
 void site_conflicts_free(struct shard *s);
 /* The callbacks through which commands use MODE multi features. */
 extern const struct multi_master_view site_view_callbacks;
+
+/* ---- the mode's tables (replication/site_mode.c) ----
+ *
+ * These functions require s->site, the state of a MODE multi replica, except those that
+ * create that state. */
+/* Restores a MODE multi replica from the data of site_save(). Returns false if the format
+ * is unknown. */
+MUST_USE bool site_load_checkpoint(struct shard *s, struct cursor saved, struct log_index base);
+void site_free(struct shard *s);
+/* Implements shard_set_policy(), and creates s->site if necessary. */
+void site_set_policy(struct shard *s, const struct policy *p);
+/* Appends the MODE multi replication state for a checkpoint. */
+void site_save(struct shard *s, struct buf *out);
+/* Prepares a MODE multi replica to build a new log entry at time `now`. Clears the flags
+ * of the previous entry, such as whether that entry was local. */
+void site_begin_entry(struct shard *s, struct wall_time now);
+/* Returns whether another replica's entry is only partly applied (multi/site_remote.c), or a
+ * request is only partly evaluated (steps.h). Requests must wait meanwhile. */
+bool site_has_partial_entry(const struct shard *s);
+/* Completes a partly applied entry immediately, regardless of the budget. */
+void site_finish_entry(struct shard *s);
+/* Marks the current log entry as local, so that it is not sent to the other MODE multi
+ * replicas. */
+void site_mark_entry_local(struct shard *s);
+/* Creates the `expired` keyspace event for a key that a MODE multi replica is removing
+ * now. */
+void site_record_expired_event(struct shard *s, struct bytes key);
+/* Implements shard_receive_leaderless() for MODE multi. */
+bool site_receive(struct shard *s, struct server_id from, struct bytes body, struct block *block,
+                  bool has_space, struct wall_time wall);
+/* Converts a command's effect into CRDT writes and adds them to the current entry. */
+void site_emit_effect(struct shard *s, const struct effect *e);
+/* Writes the number of changes that a finished log entry (`payload`) contains into that
+ * entry's replication header. */
+void site_set_entry_effect_count(struct shard *s, struct bytes payload);
+/* Reports a newly logged entry to the replication core and moves its effects to the
+ * memtable. */
+void site_on_entry_logged(struct shard *s, struct log_index at, struct bytes payload);
+/* Adds the replica incarnation that wrote `entry` to the table of known writers, which is
+ * needed to decode stored values (W2 in multi/site.h). */
+void site_register_writer(struct shard *s, const struct raft_entry *entry);
+/* Applies an entry during log replay. */
+void site_replay_entry(struct shard *s, const struct raft_entry *entry);
+/* Reports to MODE multi replication that the log will be discarded, so that the applied
+ * entries can no longer be sent to other replicas. shard_replay_entire_log() calls this after
+ * applying the whole log. */
+void site_on_log_discarded(struct shard *s);
+/* Keeps in memory the log entries that site_request_wal_read() requested and the server has read
+ * from the WAL, so that site_get_log_entry() can return them. */
+void site_on_entries_loaded(struct shard *s, const struct wal_read_result *done);
+/* Implements shard_remove_expired() for MODE multi, including tombstone removal. */
+bool site_remove_expired(struct shard *s, struct wall_time now);
+/* Returns the index up to which the log may be truncated. That is the checkpoint's index
+ * `base`, or a lower index while this replica fetches another replica's whole state and
+ * must replay older entries afterwards. */
+struct log_index site_log_truncation_limit(const struct shard *s, struct log_index base);
+/* Returns the position of this MODE multi replica's own last durable write, whatever
+ * `reply_index` is. */
+struct shard_position site_durable_position(const struct shard *s, struct log_index reply_index);
+/* Implements shard_check_position() for MODE multi. */
+enum shard_position_state site_check_position(const struct shard *s,
+                                              const struct shard_position *p);
+/* Returns a storage job that hashes the data in this MODE multi replica's last
+ * checkpoint, so that replicas can be compared. Returns NULL if the store already has a
+ * job, or the checkpoint is only partly written. */
+struct kv_job *site_create_digest_job(struct shard *s);
+/* Frees the decoder for CRDT values that site_create_digest_job() created for its hashing job. */
+void site_on_digest_done(struct shard *s);
+/* Implements shard_count_acked_replicas() for MODE multi. */
+uint32_t site_count_acked_replicas(const struct shard *s, const struct shard_position *p);
+/* Reports to MODE multi replication that the connection to a peer was lost (`lost`),
+ * established (`up`), or lost and established again. */
+void site_on_peer_change(struct shard *s, struct server_id peer, bool lost, bool up);
+/* Advances replication and state transfer, and adds their messages and wake-up time to
+ * `out`. */
+void site_on_iteration(struct shard *s, struct wal *wal, struct shard_out *out);
+
+/* Looks up a key and returns the value that commands see. Returns false if the key is
+ * absent or only a tombstone. */
+bool site_find_key(struct shard *s, struct bytes key, struct item *item);
+/* Works like site_find_key(), but may return only the length of a string that is stored in chunks.
+ * So may site_resolve_value(). */
+bool site_find_key_lazily(struct shard *s, struct bytes key, struct item *item);
+/* Appends a range of such a string to `out`. Returns false if the key is a plain string. */
+bool site_read_extents(struct shard *s, struct bytes key, uint64_t from, uint64_t len,
+                       struct buf *out);
+/* Converts a stored MODE multi item, which may hold several concurrent versions, to the
+ * single value that commands see. */
+void site_resolve_value(struct shard *s, struct bytes key, struct item *item);
+/* These two functions implement shard_mode_hooks.relog. */
+enum relog_result site_relog(struct shard *s, struct bytes payload);
+extern const struct seal_mode site_seal_mode;
+extern const struct shard_mode shard_multi_mode;

@@ -4,7 +4,7 @@
 #include "data/string/msetex.h"
 #include "meta/meta.h"
 #include "shard/multi/site.h"
-#include "store/multi/crdt_collections.h"
+#include "store/crdt_collections.h"
 
 enum key_use {
     USE_REFUSED = 0,
@@ -111,7 +111,7 @@ static bool is_blocking_pop(enum command_id id)
 
 bool site_refuses_blocking_pop(const struct shard *s, const struct command *command)
 {
-    return s->site->strict && is_blocking_pop(command->id);
+    return s->is_strict && is_blocking_pop(command->id);
 }
 
 bool site_is_pop_command(enum command_id id)

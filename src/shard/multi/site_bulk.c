@@ -91,8 +91,8 @@ void site_bulk_apply(struct shard *s, struct store_crdt_collection *sb, const st
     struct bulk_write w = bulk_write_new(mem_temporary(s->config.mem));
 
     check(site_bulk_decode(e, &w));
-    crdt_bulk_apply(&sb->crdt, bulk_effect_type(e), &w, MUTATED(s->config.site_bugs.bulk_unscanned),
-                    site_cell_format(s));
+    crdt_bulk_apply(&sb->crdt, bulk_effect_type(e), &w,
+                    IS_MUTANT(s->config.mutant, site_mass_unscanned), site_cell_format(s));
     bulk_write_free(&w);
 }
 
@@ -230,7 +230,7 @@ static bool needs_scan(struct shard *s, const struct effect *e, uint64_t *budget
     struct item item;
     bool needs = false;
 
-    if (MUTATED(s->config.site_bugs.bulk_unscanned)) return false;
+    if (IS_MUTANT(s->config.mutant, site_mass_unscanned)) return false;
     if (!store_find(s->store, e->key, &item) || !meta_is_crdt_collection(item.meta)) return false;
     check(site_bulk_decode(e, &w));
     store_crdt_collection_open_item(&sb, s->store, &item);
@@ -319,7 +319,7 @@ static void replicate_counter_resets(struct shard *s, struct bytes key)
 
         site->seen.len = 0;
         buf_put_u8(&site->seen, (uint8_t)name.type | SITE_META_ONLY_SEEN);
-        if (!MUTATED(s->config.site_bugs.bulk_unreset))
+        if (!IS_MUTANT(s->config.mutant, site_mass_unreset))
             cell_list_partial_resets(&site->seen, c, &w);
         site->n_changes++;
         shard_append_effect(s, &(struct effect){.kind = EFFECT_REMOVE,

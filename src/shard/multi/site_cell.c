@@ -7,7 +7,7 @@
 #include "meta/meta.h"
 #include "script/sandbox.h"
 #include "shard/multi/site.h"
-#include "store/multi/crdt_collections.h"
+#include "store/crdt_collections.h"
 
 static_assert(REG_VALUE_BYTES_MAX + VALUE_MAX / 2 <= STORED_VALUE_MAX,
               "a stored value holds a cell's values and their headers");

@@ -24,8 +24,8 @@
 #include "data/multi/stream_amendment.h"
 #include "data/type.h"
 #include "meta/meta.h"
-#include "shard/multi/json/site_json.h"
-#include "shard/multi/string/site_private_extents.h"
+#include "shard/multi/site_json.h"
+#include "shard/multi/site_private_extents.h"
 
 /* ---- one write ---- */
 
@@ -150,8 +150,8 @@ void site_collection_merge_effect(struct shard *s, struct store_crdt_collection 
     const uint32_t resets = cell_count_partial_resets(c);
     const bool expires_field = w.removes_only_seen && records_conflicts &&
                                site_is_expired_field(&sb->crdt, name, w.time / 1000);
-    if (MUTATED(s->config.site_bugs.removes_unseen) && e->kind == EFFECT_REMOVE) c->reg.n = 0;
-    if (MUTATED(s->config.site_bugs.sweeps_by_time)) w.removes_only_seen = false;
+    if (IS_MUTANT(s->config.mutant, site_removes_all) && e->kind == EFFECT_REMOVE) c->reg.n = 0;
+    if (IS_MUTANT(s->config.mutant, site_sweeps_by_time)) w.removes_only_seen = false;
     const struct site_named_cell at = {e->key, name, c, &sb->crdt};
     if (name.type == ITEM_JSON && (e->meta.at[0] & SITE_META_LOST_EDIT) != 0 && records_conflicts)
         site_json_record_lost_edit(s, &at);
@@ -211,7 +211,7 @@ static void write_cell_versions(struct shard *s, struct store_crdt_collection *s
                          site->intent.returns_removed);
     if (UNLIKELY(site->intent.updates_value))
         site_remember_update(s, &(struct site_named_cell){sb->key, name, c, NULL}, &w);
-    if (MUTATED(s->config.site_bugs.drops_tombstones_early) && name.field.len > 0)
+    if (IS_MUTANT(s->config.mutant, site_forgets_early) && name.field.len > 0)
         cell_remove_garbage(c, 0);
     stream_amendment_settle(name, c);
     if (UNLIKELY(name.type == ITEM_STRING)) site_queue_replaced_extents(s, sb, c);
@@ -364,7 +364,7 @@ bool site_remove_hidden_types(struct shard *s, struct store_crdt_collection *sb,
                               enum item_type visible_type)
 {
     if (visible_type == ITEM_STRING || !obeys_merge_laws(s) ||
-        MUTATED(s->config.site_bugs.keeps_hidden_types))
+        IS_MUTANT(s->config.mutant, site_keeps_hidden_types))
         return false;
     const struct crdt_collection_tree *t = crdt_collection_visible_tree(&sb->crdt, visible_type);
     if ((t->expires_at_ms == 0 || t->expires_at_ms == INT64_MAX) && t->c.ttls.count == 0)
@@ -414,10 +414,10 @@ static void add_list_element(struct shard *s, struct store_crdt_collection *sb,
     buf_put(&position, e->field.at, e->field.len);
     if (crdt_collection_count(&sb->crdt, ITEM_LIST) == 0)
         skip_hidden_positions(s, &sb->crdt, position.at + 1);
-    if (!MUTATED(s->config.site_bugs.shares_positions)) {
+    if (!IS_MUTANT(s->config.mutant, site_shares_positions)) {
         const bool is_copy = s->site->intent.restores ||
                              (s->site->intent.overwrites && obeys_merge_laws(s) &&
-                              !MUTATED(s->config.site_bugs.doubles_copies));
+                              !IS_MUTANT(s->config.mutant, site_doubles_copies));
         const struct dot id = is_copy ? (struct dot){hash64(e->value), 1} : s->site->stamp.dot;
         store_u64be(buf_extend(&position, sizeof(uint64_t)), id.writer);
         store_u64be(buf_extend(&position, sizeof(uint64_t)), id.n);
@@ -447,7 +447,7 @@ static bool keeps_expired_fields(const struct shard *s, const struct crdt_collec
 {
     const struct crdt_collection_tree *t = crdt_collection_visible_tree(b, ITEM_HASH);
 
-    if (MUTATED(s->config.site_bugs.expires_fields_early)) return false;
+    if (IS_MUTANT(s->config.mutant, site_expires_fields_early)) return false;
     return type == ITEM_HASH && t->c.ttls.count > 0 && !s->site->intent.overwrites &&
            (t->expires_at_ms == 0 || t->expires_at_ms >= site_collection_now_ms(s));
 }

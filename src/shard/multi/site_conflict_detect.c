@@ -18,7 +18,7 @@
 #include "crdt/renewal.h"
 #include "data/multi/merged.h"
 #include "data/number.h"
-#include "shard/multi/json/site_json.h"
+#include "shard/multi/site_json.h"
 
 enum { RECENT_DELETES_MAX = 1024 };
 
@@ -178,7 +178,7 @@ bool site_has_recent_update(const struct shard *s, const struct site_named_cell 
 static void record_conflict(struct shard *s, const struct site_named_cell *at,
                             struct value_version lost)
 {
-    if (lost.is_tombstone && MUTATED(s->config.site_bugs.hides_deletes)) return;
+    if (lost.is_tombstone && IS_MUTANT(s->config.mutant, site_hides_deletes)) return;
     if (at->name.type == ITEM_JSON)
         site_json_record_received_conflict(s, at, &lost);
     else

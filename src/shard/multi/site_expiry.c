@@ -20,7 +20,7 @@
  * A large collection is hidden by one bulk write (site_bulk.c), and restored in steps. */
 #include "base/minmax.h"
 #include "base/mutation.h"
-#include "shard/multi/json/site_json.h"
+#include "shard/multi/site_json.h"
 
 enum {
     /* Size limit of the queue of keys whose expired elements may have to be restored. A
@@ -38,7 +38,7 @@ static bool head_covers_element(const struct shard *s, const struct value_versio
     const struct crdt_collection_head h = crdt_collection_decode_head(head);
 
     return h.created_us / 1000 <= x->expires_at_ms && h.expires_at_ms >= x->hidden_at_ms &&
-           !MUTATED(s->config.site_bugs.never_restores);
+           !IS_MUTANT(s->config.mutant, site_never_restores);
 }
 
 static const struct reg *load_head(struct shard *s, struct crdt_collection *b, enum item_type type)

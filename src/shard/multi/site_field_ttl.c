@@ -60,7 +60,7 @@ static void write_with_same_ttl(struct shard *s, struct store_crdt_collection *s
     const int64_t expiry_ms = field_ttl_expiry_ms(visible_hash(&sb->crdt), name.field);
     site_collection_write_cell(s, sb, name, *e);
     if (expiry_ms != 0 && field_ttl_expiry_ms(visible_hash(&sb->crdt), name.field) != expiry_ms &&
-        !MUTATED(s->config.site_bugs.increment_drops_field_ttl))
+        !IS_MUTANT(s->config.mutant, site_increment_persists))
         write_field_ttl(s, sb, name, expiry_ms);
 }
 

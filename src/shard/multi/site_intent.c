@@ -28,7 +28,7 @@ static bool uses_lifetimes(const struct shard *s, const struct cell *c)
 
     return (m == NULL || m->cluster.feature_level >= META_FEATURE_LIFETIMES ||
             cell_has_lifetimes(c)) &&
-           !MUTATED(s->config.site_bugs.repeats_ttls);
+           !IS_MUTANT(s->config.mutant, site_repeats_ttls);
 }
 
 /* Returns whether a VSET or VDEL replaces all parts, as SET and DEL do. */
@@ -54,7 +54,7 @@ void site_set_write_ttl(struct shard *s, const struct cell *c, const struct effe
     if (adds_part && e->type != (w->is_hash_field ? ITEM_HASH : ITEM_STRING)) return;
     if (w->kind == WRITE_EXPIRY && w->is_hash_field != expiry_is_field_ttl(w->expires_at_ms))
         return;
-    if (MUTATED(s->config.site_bugs.increment_drops_field_ttl) && w->is_hash_field) return;
+    if (IS_MUTANT(s->config.mutant, site_increment_persists) && w->is_hash_field) return;
     if (w->kind == WRITE_ADD || (adds_part && s->site->intent.keeps_ttl))
         w->ttl = WRITE_KEEPS_TTL;
     else if (e->has_context && !context_covers_cell(s, c, e))
@@ -140,8 +140,7 @@ void site_set_write_options(struct shard *s, const struct cell *c, enum item_typ
     const int64_t settled_ms = causal_stable_point(s->site->causal).time_ms -
                                s->config.clock_skew_ms;
     w->retain_expired_from_ms = settled_ms > 0 ? settled_ms : 1;
-    if (MUTATED(s->config.site_bugs.drops_expired_increments))
-        w->retain_expired_from_ms = INT64_MAX;
+    if (IS_MUTANT(s->config.mutant, site_drops_rows)) w->retain_expired_from_ms = INT64_MAX;
 }
 
 /* Returns whether `v` is an integer small enough that sums of a few such values are exact

@@ -16,9 +16,9 @@
  *
  * A crash before step 4 leaves nothing of the entry on disk. Code that cannot wait for
  * step 4 calls site_finish_entry(). */
-#include "shard/corruption.h"
-#include "shard/fetch.h"
 #include "shard/multi/site.h"
+#include "shard/replica/corruption.h"
+#include "shard/replica/fetch.h"
 
 enum {
     CHECKS_PER_UNIT = 8, /* Validating this many changes costs one unit of work. */
@@ -231,7 +231,7 @@ void site_remote_after_delivery(struct shard *s)
      * not stay in the buffer. */
     if (site->remote.has_malformed) causal_discard_buffered(site->causal, (struct server_id){0});
     site->remote.has_malformed = false;
-    (void)corruption_site_try(s, run_queued_work, &s);
+    (void)corruption_try(s, run_queued_work, &s);
 }
 
 bool site_remote_can_work(const struct shard *s)

@@ -41,7 +41,7 @@ static bool writes_amendments(const struct shard *s)
     const struct meta *m = s->config.meta;
 
     return (m == NULL || m->cluster.feature_level >= META_FEATURE_AMENDMENTS) &&
-           !MUTATED(s->config.site_bugs.stream_returns);
+           !IS_MUTANT(s->config.mutant, site_stream_returns);
 }
 
 uint64_t site_next_writer(void *ctx)
@@ -49,7 +49,7 @@ uint64_t site_next_writer(void *ctx)
     struct shard *s = ctx;
     struct stamp stamp = s->site->stamp;
 
-    if (MUTATED(s->config.site_bugs.stream_ids_collide)) return 0;
+    if (IS_MUTANT(s->config.mutant, site_stream_ids_collide)) return 0;
     if (!s->site->is_stamped) causal_next_stamp(s->site->causal, s->site->now, &stamp);
     return stamp.dot.writer;
 }
@@ -329,7 +329,7 @@ static void advance_position(struct stream_write *w, struct group_change *g, str
         cover_seen_entries(w, g, to.last_delivered_id, last_id);
     else
         cover_delivered_entries(w, g, &old, from, to.last_delivered_id);
-    if (MUTATED(w->shard->config.site_bugs.stream_skips_late))
+    if (IS_MUTANT(w->shard->config.mutant, site_stream_skips_late))
         g->position.skip_until = g->position.group.last_delivered_id;
 }
 

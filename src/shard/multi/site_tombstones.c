@@ -19,7 +19,7 @@
 #include "base/mutation.h"
 #include "data/multi/extents.h"
 #include "shard/mirror/mirror.h"
-#include "shard/multi/json/site_json.h"
+#include "shard/multi/site_json.h"
 
 enum { CLEANUP_CELLS_PER_ENTRY = 16 };
 
@@ -255,7 +255,7 @@ bool site_collection_clean_up(struct shard *s, struct bytes key, struct stable_p
     const bool any = next_stable_cleanup(&sb.crdt, settled, &scratch, &due) &&
                      !is_kept_by_mirror(s, &sb.crdt, due.name, settled);
     const bool searched = any && due.name.type == ITEM_TOMBSTONE &&
-                          !MUTATED(s->config.site_bugs.del_keeps_unseen) &&
+                          !IS_MUTANT(s->config.mutant, site_leaves_behind) &&
                           remove_elements_older_than_del(s, &sb, &scratch);
     if (any && cell_name_is_head(due.name))
         remove_expired_collection(s, &sb, due.name.type, settled);

@@ -79,8 +79,8 @@ bool site_queue_ttl_extension(struct shard *s, const struct site_named_cell *at,
     size_t n;
     struct site_ttl_extension *all = queued_extensions(s->site, &n);
 
-    if (MUTATED(s->config.site_bugs.never_extends)) return false;
-    if (MUTATED(s->config.site_bugs.extends_once) && is_rewrite) return false;
+    if (IS_MUTANT(s->config.mutant, site_never_extends)) return false;
+    if (IS_MUTANT(s->config.mutant, site_extends_once) && is_rewrite) return false;
     /* If an extension for this key is already queued, and had not expired when the new
      * extension was written, only update the queued expiry time. */
     for (size_t i = 0; i < n; i++) {
@@ -125,7 +125,7 @@ static void cancel_extensions(struct site *site, struct bytes key)
 void site_replay_ttl_extensions(struct shard *s, const struct site_named_cell *at,
                                 const struct cell_write *w)
 {
-    if (MUTATED(s->config.site_bugs.replay_drops_extensions)) return;
+    if (IS_MUTANT(s->config.mutant, site_replay_drops_extensions)) return;
     /* A later write of this site is the rewrite, or may have shortened the TTL on purpose. Only a
      * PFADD or SETBIT says nothing about the TTL. */
     if (w->dot.writer >> 32 == s->config.self.v &&

@@ -25,7 +25,7 @@
 #include "data/stream/stream_tree.h"
 #include "meta/reshard.h"
 #include "shard/multi/conflict_log.h"
-#include "shard/multi/json/site_json.h"
+#include "shard/multi/site_json.h"
 
 enum {
     CONTEXT_FORMAT = 1,

@@ -4,15 +4,15 @@
  * site.h defines the terms. */
 #include "base/coroutine.h"
 #include "base/mutation.h"
-#include "shard/corruption.h"
 #include "shard/evict/evictor.h"
 #include "shard/multi/site.h"
+#include "shard/replica/corruption.h"
 #include "shard/reshard/hooks.h"
 
 void site_report_collection_change(struct shard *s, const struct effect *e)
 {
     if (notifications_is_tracking(s)) notifications_record_change(s, e);
-    if (MUTATED(s->config.site_bugs.never_wakes) && s->eval.request == NULL) return;
+    if (IS_MUTANT(s->config.mutant, site_never_wakes) && s->eval.request == NULL) return;
     if (s->notify.on_staged != NULL) s->notify.on_staged(s->notify.on_staged_ctx, e);
 }
 
@@ -105,7 +105,7 @@ bool site_memtable_is_ahead_of_wal(const struct shard *s)
 bool site_can_freeze_memtable(struct shard *s)
 {
     s->site->memtable_is_paused = site_memtable_is_ahead_of_wal(s) &&
-                                  !MUTATED(s->config.site_bugs.checkpoints_unsynced);
+                                  !IS_MUTANT(s->config.mutant, site_runs_ahead);
     return !s->site->memtable_is_paused;
 }
 
@@ -160,7 +160,7 @@ struct cell_write site_prepare_local_write(struct shard *s, const struct cell *c
     const size_t from = site->seen.len;
     cell_prepare_write(&site->seen, c, &w, increment,
                        e->has_context ? &context : site->intent.replaced, now_ms);
-    if (MUTATED(s->config.site_bugs.omits_replaced_versions) && !site_is_collection_effect(e) &&
+    if (IS_MUTANT(s->config.mutant, site_unnamed) && !site_is_collection_effect(e) &&
         (e->kind == EFFECT_PUT || e->kind == EFFECT_DELETE))
         site->seen.len = 0;
     /* Replicate the increment, not the total, because each replica computes its own
@@ -393,7 +393,7 @@ static struct cell_write received_write(const struct merge_context *j, const str
 {
     struct cell_write w = site_effect_to_write(e, j->stamp);
 
-    if (MUTATED(j->s->config.site_bugs.last_arrival_wins)) w.time = INT64_MAX;
+    if (IS_MUTANT(j->s->config.mutant, site_last_wins)) w.time = INT64_MAX;
     return w;
 }
 
@@ -493,7 +493,7 @@ static void merge_string_effect(const struct merge_context *j, struct log_index 
         .write = received_write(j, e),
         .key = e->key,
         .block = e->block,
-        .logged_key_delta = j->has_key_deltas && !MUTATED(s->config.site_bugs.recounts_on_replay)
+        .logged_key_delta = j->has_key_deltas && !IS_MUTANT(s->config.mutant, site_recounts)
                                 ? &logged_delta
                                 : NULL,
     };
@@ -501,7 +501,7 @@ static void merge_string_effect(const struct merge_context *j, struct log_index 
     struct item item;
     int8_t key_delta;
 
-    if (MUTATED(s->config.site_bugs.ignores_rules)) drop_merge_rule(&w.write);
+    if (IS_MUTANT(s->config.mutant, site_ignores_rules)) drop_merge_rule(&w.write);
     commit_staged(j, index);
     const bool was_key = site_load_stored_cell(s, e->key, &item);
     /* The key stays corrupt, because a merge with empty state would lose versions. */
@@ -601,8 +601,7 @@ static uint64_t merge_effects_within_budget(const struct merge_context *j, struc
         (void)store_try_read(j->s->store, run_merge_effect,
                              &(struct effect_args){j, index, e, flags, &reader});
         spent = units_spent(&reader);
-        if (MUTATED(j->s->config.site_bugs.applies_first_effect_only) && !j->is_replay)
-            in->at = in->end;
+        if (IS_MUTANT(j->s->config.mutant, site_halves) && !j->is_replay) in->at = in->end;
     }
     commit_staged(j, index);
     return spent;

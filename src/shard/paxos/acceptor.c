@@ -8,8 +8,8 @@
 #include "data/type.h"
 #include "meta/meta.h"
 #include "replication/paxos/witness.h"
-#include "shard/corruption.h"
 #include "shard/mirror/mirror.h"
+#include "shard/replica/corruption.h"
 #include "shard/reshard/seal_exchange.h"
 #include "shard/rtt.h"
 
@@ -91,11 +91,6 @@ bool acceptor_load_checkpoint(struct shard *s, struct cursor saved)
     acceptor_new(s);
     load_slot_states(s);
     return true;
-}
-
-bool shard_is_acceptor(const struct shard *s)
-{
-    return s->acceptor != NULL;
 }
 
 void shard_set_paxos_members(struct shard *s, uint64_t epoch, const struct server_id *ids,
@@ -230,6 +225,20 @@ void acceptor_end_proposal(struct shard *s)
     paxos_ticket_release(s->acceptor->core, s->acceptor->ticket);
 }
 
+/* Returns whether a MODE paxos replica must catch up before it can find all inherited ids. */
+static /* All inherited ids were written before the cutover or the promotion, so catching up once after
+ * that is enough. A promotion changes the import token. */
+    bool
+    awaits_inherited_ids(struct shard *s)
+{
+    if (!dedup_may_have_inherited_ids(s)) return false;
+    struct acceptor *a = s->acceptor;
+    const uint64_t token = meta_shard(s->config.meta, s->config.group)->import_token;
+    if (a->first_request_id_at.ns == 0 || a->import_token != token) a->first_request_id_at = s->now;
+    a->import_token = token;
+    return !shard_has_caught_up(s, a->first_request_id_at);
+}
+
 /* Evaluates a request as a write. The reply waits until a majority has the entry on disk.
  * A command that changes nothing still logs an entry, which proves that this server still
  * owns the hash slot. */
@@ -240,7 +249,7 @@ static enum shard_refusal run_write(struct shard *s, const struct shard_request 
     const enum shard_refusal refusal = shard_check_can_write(s, q);
 
     if (refusal != SHARD_ACCEPTED) return refusal;
-    if (q->request_id.len > 0 && dedup_awaits_inherited_ids(s)) return SHARD_BUSY;
+    if (q->request_id.len > 0 && awaits_inherited_ids(s)) return SHARD_BUSY;
     if (!paxos_try_acquire(a->core, a->slot, s->now)) return SHARD_BUSY;
     acceptor_begin_proposal(s, q->now, a->slot);
     if (is_flushall(q))
@@ -286,7 +295,7 @@ static enum shard_refusal run_read(struct shard *s, const struct shard_request *
     if (s->eval.refusal != SHARD_ACCEPTED) return s->eval.refusal;
     const bool has_keys = a->slot != PAXOS_SLOTS;
     if (a->scanned_first <= a->scanned_last) {
-        const struct key_position own = acceptor_slot_start(a->slot);
+        const struct key_position own = hash_slot_start(a->slot);
         if (has_keys) acceptor_record_scan(s, own, &own);
         acceptor_confirm_range(s, q, a->scanned_first, a->scanned_last, condition);
     } else if (has_keys) {
@@ -332,7 +341,7 @@ enum shard_refusal acceptor_run_request(struct shard *s, const struct shard_requ
     }
     s->acceptor->slot = keys.slot;
     const bool has_expired_key = shard_request_has_expired_key(s, q) &&
-                                 !MUTATED(s->config.paxos.disabled_rule == RULE_EXPIRY_AGREED);
+                                 !IS_MUTANT(s->config.mutant, paxos_expiry);
     return writes || q->read_as_write || has_expired_key ? run_write(s, q, reply, condition)
                                                          : run_read(s, q, reply, condition);
 }

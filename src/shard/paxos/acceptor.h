@@ -21,7 +21,7 @@
 #pragma once
 
 #include "replication/paxos/paxos.h"
-#include "shard/shard_internal.h"
+#include "shard/replica/shard_internal.h"
 
 /* A sweep acquires each hash slot that has data once (acceptor_sweep.c). It acquires
  * up to paxos_acquire_window() slots concurrently. */
@@ -191,8 +191,6 @@ enum error_code acceptor_write_mirrored(struct shard *s, const struct command_ca
 /* ---- acceptor_range.c ---- */
 /* Returns whether all servers support the messages SURVEY and BALLOTS. */
 bool acceptor_supports_surveys(const struct shard *s);
-/* Limits a range of hash slots to those of this shard. The result may be empty. */
-void acceptor_clamp_to_shard(const struct shard *s, uint32_t *first, uint32_t *last);
 /* Makes the replica fetch the writes that no owner resends (acceptor_resync.c). */
 void acceptor_request_resync(struct shard *s);
 /* Continues that work. Returns when to call again, or 0. */
@@ -255,12 +253,74 @@ static inline uint8_t acceptor_clear_flags(enum item_type type)
 {
     return item_is_tree_type(type) ? EFFECT_WAS_COLLECTION : 0;
 }
-/* Returns the position in the store's key order at which a hash slot begins. */
-struct key_position acceptor_slot_start(uint32_t slot);
-/* Returns the hash slot of a position in the store's key order, or PAXOS_SLOTS for a
- * position after the last key. */
-uint32_t acceptor_slot_at(struct key_position place);
 /* Writes the header of the current log entry, which names the hash slot and ballot.
  * `is_proposer` means that this server proposes the write. Call this directly after
  * evaluation_begin_entry(). */
 void acceptor_stamp_entry(struct shard *s, const struct paxos_stamp *stamp, bool is_proposer);
+
+/* ---- the mode's tables (acceptor_mode.c) ----
+ *
+ * These functions require s->acceptor, the state of a MODE paxos replica, except those
+ * that create that state. */
+void acceptor_free(struct shard *s);
+/* Creates s->acceptor, which makes this a MODE paxos replica. */
+void acceptor_new(struct shard *s);
+/* Restores a MODE paxos replica from a checkpoint. `saved` is the output of
+ * acceptor_save(). Returns false if the checkpoint belongs to a shard of another mode. */
+bool acceptor_load_checkpoint(struct shard *s, struct cursor saved);
+/* Appends the byte that marks a checkpoint as belonging to a MODE paxos replica. */
+void acceptor_save(struct shard *s, struct buf *out);
+/* Reports to the Paxos state machine that the connection to a peer was lost (`lost`),
+ * established (`up`), or lost and established again. */
+void acceptor_on_peer_change(struct shard *s, struct server_id peer, bool lost, bool up);
+/* Resets the MODE paxos state that describes the current log entry, for a new entry. */
+void acceptor_begin_entry(struct shard *s, struct wall_time now);
+/* Returns whether the key is in the hash slot of the current request. */
+bool acceptor_is_in_request_slot(const struct shard *s, struct bytes key);
+/* Adds an effect to the current log entry, and applies it to the uncommitted state. The
+ * changed key is stored together with the entry's Paxos ballot. */
+void acceptor_emit_effect(struct shard *s, const struct effect *e);
+/* Records a key that a MODE paxos read has looked up, so that the other replicas can
+ * confirm the result. */
+void acceptor_record_lookup(struct shard *s, struct bytes key, bool found, const struct item *item);
+/* Records that a MODE paxos request has scanned the store's key order from `from` to
+ * `to`, or to the end if `to` is NULL. Before the reply is sent, a majority must confirm
+ * that this replica has missed no write in that range. */
+void acceptor_record_scan(struct shard *s, struct key_position from, const struct key_position *to);
+/* Reports a newly logged entry to the Paxos core, which replicates the entry if this
+ * server wrote it. */
+void acceptor_on_entry_logged(struct shard *s, struct log_index at, struct bytes payload);
+/* Applies an entry during log replay. */
+void acceptor_replay_entry(struct shard *s, const struct raft_entry *entry);
+/* Returns whether all servers support collections in MODE paxos. */
+bool acceptor_supports_collections(const struct shard *s);
+/* Returns whether the current request has made a collection larger than MODE paxos
+ * allows. The caller must then undo the request. */
+bool acceptor_exceeds_limits(struct shard *s);
+/* Implements shard_run_request() for MODE paxos. */
+enum shard_refusal acceptor_run_request(struct shard *s, const struct shard_request *q,
+                                        struct reply *reply,
+                                        struct shard_reply_condition *condition);
+/* Implements shard_check_reply_condition() for MODE paxos. */
+enum shard_condition_state acceptor_check_reply_condition(
+    const struct shard *s, const struct shard_reply_condition *condition);
+/* Implements shard_remove_expired() for MODE paxos. */
+bool acceptor_remove_expired(struct shard *s, struct wall_time now);
+/* Implements shard_receive_leaderless() for MODE paxos. */
+bool acceptor_receive(struct shard *s, struct server_id from, struct bytes body,
+                      struct block *block, bool has_space);
+/* Advances the Paxos core and adds its messages and wake-up time to `out`. */
+void acceptor_on_iteration(struct shard *s, struct shard_out *out);
+/* Passes the stored fence to the Paxos core, once after a restart. */
+void acceptor_load_fence(struct shard *s);
+/* Ends the fence of an abandoned round, and appends the effect that deletes the stored fence. */
+void acceptor_remove_fence(struct shard *s, uint64_t round, struct buf *effects);
+/* Fetches the deletes that this replica has missed in the finished cleanup of an ADOPT, and returns
+ * whether it has them all. No request touches those keys again, so they would otherwise stay. */
+bool acceptor_has_adoption_deletes(struct shard *s, uint64_t round);
+/* Gives up the pending writes if the metadata shows a new ADOPT. Call this before the Paxos core
+ * gets a new member list. */
+void acceptor_check_for_adoption(struct shard *s);
+enum relog_result acceptor_relog(struct shard *s, struct bytes payload);
+extern const struct seal_mode acceptor_seal_mode;
+extern const struct shard_mode shard_paxos_mode;

@@ -41,7 +41,7 @@ static bool defer_key(struct shard *s, struct bytes key)
     struct deferred_keys *queue = &s->acceptor->deferred;
 
     if (queue->bytes >= DEFERRED_BYTES_MAX) return false;
-    if (MUTATED(s->config.bug_expiry_waits) && queue->first != NULL) return false;
+    if (IS_MUTANT(s->config.mutant, paxos_expiry_waits) && queue->first != NULL) return false;
     struct deferred_key *k = mem_alloc(s->config.mem, sizeof *k + key.len);
     *k = (struct deferred_key){.len = key.len};
     if (key.len > 0) memcpy(k->name, key.at, key.len);

@@ -9,14 +9,14 @@
 #include "base/hash.h"
 #include "base/mutation.h"
 #include "data/type.h"
-#include "shard/corruption.h"
 #include "shard/paxos/acceptor.h"
-#include "shard/repair.h"
+#include "shard/replica/corruption.h"
+#include "shard/replica/relog.h"
+#include "shard/replica/repair.h"
 #include "shard/reshard/batch.h"
 #include "shard/reshard/hooks.h"
 #include "store/orphan_pages.h"
 
-enum { PLACE_SLOT_SHIFT = KEY_POSITION_BITS - 14 };
 static_assert(PAXOS_SLOTS == 1 << 14, "there must be one bucket per hash slot");
 
 /* The budget of one event loop iteration for transfers, in the units of acceptor.work,
@@ -73,7 +73,7 @@ static struct effect effect_with_ballot(struct shard *s, const struct effect *e)
     if (e->kind == EFFECT_DELETE && (e->flags & EFFECT_SYSTEM) == 0) a->has_deletes = true;
     if (e->kind == EFFECT_RENAME) a->has_deletes = true;
     if (e->kind != EFFECT_DELETE && e->meta.len == 0) stored.meta = buf_bytes(&a->encoded_ballot);
-    if (e->field.len > 0 && MUTATED(s->config.paxos.disabled_rule == RULE_ELEMENT_VERSION))
+    if (e->field.len > 0 && IS_MUTANT(s->config.mutant, paxos_element_version))
         stored.meta = BYTES_OF("\1\1");
     return stored;
 }
@@ -307,18 +307,6 @@ enum relog_result acceptor_relog(struct shard *s, struct bytes payload)
 
 /* ---- transferring a whole hash slot ---- */
 
-struct key_position acceptor_slot_start(uint32_t slot)
-{
-    return (struct key_position){(uint64_t)slot << PLACE_SLOT_SHIFT};
-}
-
-uint32_t acceptor_slot_at(struct key_position place)
-{
-    const uint64_t slot = place.v >> PLACE_SLOT_SHIFT;
-
-    return slot < PAXOS_SLOTS ? (uint32_t)slot : PAXOS_SLOTS;
-}
-
 /* One item of a hash slot. Lists of items are in store order: first the keys, then the
  * request ids. */
 struct slot_item {
@@ -341,7 +329,7 @@ struct slot_walk {
 static struct slot_walk slot_walk_begin(struct shard *s, uint32_t slot)
 {
     s->acceptor->work += SLOT_WORK;
-    return (struct slot_walk){.s = s, .slot = slot, .keys = {.at = acceptor_slot_start(slot)}};
+    return (struct slot_walk){.s = s, .slot = slot, .keys = {.at = hash_slot_start(slot)}};
 }
 
 static bool slot_walk_next_before(struct slot_walk *w, struct key_position end)
@@ -361,7 +349,7 @@ static bool slot_walk_next_before(struct slot_walk *w, struct key_position end)
 static bool slot_walk_next(struct slot_walk *w)
 {
     if (!key_position_is_system(w->keys.at)) {
-        if (slot_walk_next_before(w, acceptor_slot_start(w->slot + 1))) return true;
+        if (slot_walk_next_before(w, hash_slot_start(w->slot + 1))) return true;
         w->keys = (struct key_walk){.at = system_paxos_dedup_start(w->slot)};
     }
     return slot_walk_next_before(w, system_paxos_dedup_start(w->slot + 1));
@@ -601,7 +589,7 @@ static void install_changed_item(struct shard *s, const struct slot_item *k)
     if (clears) {
         const struct effect clear = {
             .kind = EFFECT_DELETE, .flags = acceptor_clear_flags(item.type), .key = e.key};
-        if (item.type != e.type || !MUTATED(s->config.paxos.disabled_rule == RULE_STATE_REPLACES))
+        if (item.type != e.type || !IS_MUTANT(s->config.mutant, paxos_state_merges))
             shard_append_and_stage(s, &clear, &clear);
     }
     if (item_is_tree_type(e.type)) {

@@ -1,9 +1,56 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The function table of MODE paxos (shard/mode.h), and those of its functions that belong in no
  * other file. */
-#include "shard/corruption.h"
 #include "shard/paxos/acceptor.h"
+#include "shard/replica/corruption.h"
+#include "shard/replica/relog.h"
 #include "shard/reshard/hooks.h"
+
+struct acceptor_message {
+    struct shard *s;
+    struct server_id from;
+    struct bytes body;
+    struct block *block;
+    bool has_space;
+    bool *is_valid;
+};
+
+static void run_acceptor_receive(const void *arg)
+{
+    const struct acceptor_message *m = arg;
+
+    *m->is_valid = acceptor_receive(m->s, m->from, m->body, m->block, m->has_space);
+}
+
+static bool receive_or_halt(struct shard *s, struct server_id from, struct bytes body,
+                            struct block *block, bool has_space)
+{
+    bool is_valid = true;
+
+    (void)corruption_run_or_halt(
+        s, run_acceptor_receive,
+        &(struct acceptor_message){s, from, body, block, has_space, &is_valid});
+    return is_valid;
+}
+
+struct acceptor_iteration {
+    struct shard *s;
+    struct shard_out *out;
+};
+
+static void end_acceptor_iteration(const void *arg)
+{
+    const struct acceptor_iteration *a = arg;
+
+    acceptor_on_iteration(a->s, a->out);
+}
+
+static void end_iteration_or_halt(struct shard *s, struct wal *wal, struct shard_out *out)
+{
+    (void)wal;
+    if (!corruption_run_or_halt(s, end_acceptor_iteration, &(struct acceptor_iteration){s, out}))
+        out->n_leaderless_msgs = 0;
+}
 
 /* Logs an entry that removes pages of deleted collections from a MODE paxos replica.
  * Pages are local to a replica, so the entry is not replicated. */
@@ -41,7 +88,7 @@ static bool receive(struct shard *s, struct server_id from, struct bytes body, s
                     bool has_space, struct wall_time wall)
 {
     (void)wall;
-    return corruption_acceptor_receive(s, from, body, block, has_space);
+    return receive_or_halt(s, from, body, block, has_space);
 }
 
 /* A read asks the other replicas only about the keys that it has found, and this replica may lack
@@ -112,6 +159,39 @@ static enum shard_position_state position_in_wal(const struct shard *s,
     return ballot_compare(durable, write) >= 0 ? POSITION_REACHED : POSITION_NOT_REACHED;
 }
 
+static uint32_t request_slot(const struct shard *s)
+{
+    return s->acceptor->slot;
+}
+
+static uint64_t count_system_items(const struct shard *s)
+{
+    return s->acceptor->n_slot_records;
+}
+
+static bool is_fenced(const struct shard *s)
+{
+    return paxos_is_fenced(s->acceptor->core);
+}
+
+static uint64_t share_ticket(struct shard *s)
+{
+    if (s->acceptor->ticket != 0) paxos_ticket_share(s->acceptor->core, s->acceptor->ticket);
+    return s->acceptor->ticket;
+}
+
+static const struct slot_ops slot_ops = {
+    request_slot,
+    count_system_items,
+    is_fenced,
+    share_ticket,
+    acceptor_check_reply_condition,
+    shard_release_reply_condition,
+    acceptor_remove_fence,
+    acceptor_has_adoption_deletes,
+    acceptor_has_fetched_source_items,
+};
+
 const struct shard_mode shard_paxos_mode = {
     COLUMN_PAXOS,                  /* column */
     log_mode_mark_needs_repair,    /* mark_needs_repair */
@@ -124,42 +204,45 @@ const struct shard_mode shard_paxos_mode = {
     receive,                       /* receive */
     log_mode_delays_stop,          /* delays_stop: a majority has every acknowledged write. */
     {
-        acceptor_free,                    /* free */
-        NULL,                             /* on_bootstrap */
-        acceptor_on_peer_change,          /* on_peer_change */
-        corruption_acceptor_on_iteration, /* on_iteration */
-        NULL,                             /* must_send_state */
-        NULL,                             /* on_entry_restored */
-        NULL,                             /* on_base_restored */
-        NULL,                             /* prepare_replay */
-        acceptor_replay_entry,            /* replay_entry */
-        NULL,                             /* on_log_discarded */
-        NULL,                             /* can_freeze_memtable */
-        acceptor_save,                    /* save */
-        NULL,                             /* prepare_export */
-        NULL,                             /* on_digest_done */
-        check_can_serve,                  /* check_can_serve */
-        NULL,                             /* is_behind_request */
-        acceptor_run_request,             /* run_request */
-        NULL,                             /* remove_corrupt_keys */
-        NULL,                             /* can_share_entry */
-        check_limits,                     /* check_limits */
-        acceptor_supports_collections,    /* supports_collections */
-        delay_listing,                    /* delay_listing */
-        resume_request,                   /* resume_request */
-        on_rollback,                      /* on_rollback */
-        acceptor_write_mirrored,          /* write_mirrored */
-        acceptor_record_lookup,           /* record_lookup */
-        acceptor_record_scan,             /* record_scan */
-        acceptor_position,                /* position_at */
-        NULL,                             /* check_position */
-        NULL,                             /* finish_entry */
-        acceptor_begin_entry,             /* begin_entry */
-        NULL,                             /* mark_entry_local */
-        acceptor_begin_id_removal,        /* begin_id_removal */
-        acceptor_emit_effect,             /* emit_effect */
-        NULL,                             /* complete_header */
-        acceptor_on_entry_logged,         /* on_entry_logged */
-        acceptor_relog,                   /* relog */
+        acceptor_free,                 /* free */
+        NULL,                          /* on_bootstrap */
+        acceptor_on_peer_change,       /* on_peer_change */
+        end_iteration_or_halt,         /* on_iteration */
+        NULL,                          /* must_send_state */
+        NULL,                          /* on_entry_restored */
+        NULL,                          /* on_base_restored */
+        NULL,                          /* prepare_replay */
+        acceptor_replay_entry,         /* replay_entry */
+        NULL,                          /* on_log_discarded */
+        NULL,                          /* can_freeze_memtable */
+        acceptor_save,                 /* save */
+        NULL,                          /* prepare_export */
+        NULL,                          /* on_digest_done */
+        check_can_serve,               /* check_can_serve */
+        NULL,                          /* is_behind_request */
+        acceptor_run_request,          /* run_request */
+        NULL,                          /* remove_corrupt_keys */
+        NULL,                          /* can_share_entry */
+        check_limits,                  /* check_limits */
+        acceptor_supports_collections, /* supports_collections */
+        delay_listing,                 /* delay_listing */
+        resume_request,                /* resume_request */
+        on_rollback,                   /* on_rollback */
+        acceptor_write_mirrored,       /* write_mirrored */
+        acceptor_record_lookup,        /* record_lookup */
+        acceptor_record_scan,          /* record_scan */
+        acceptor_position,             /* position_at */
+        NULL,                          /* check_position */
+        NULL,                          /* finish_entry */
+        acceptor_begin_entry,          /* begin_entry */
+        NULL,                          /* mark_entry_local */
+        acceptor_begin_id_removal,     /* begin_id_removal */
+        acceptor_emit_effect,          /* emit_effect */
+        NULL,                          /* complete_header */
+        acceptor_on_entry_logged,      /* on_entry_logged */
+        acceptor_relog,                /* relog */
     },
+    NULL,                /* merge */
+    &slot_ops,           /* slots */
+    &acceptor_seal_mode, /* seal */
 };

@@ -16,22 +16,11 @@ enum { FLUSHED_PER_ENTRY = 500, AHEAD_SLOTS = 512, AHEAD_KEYS = 2000 };
 void acceptor_record_scan(struct shard *s, struct key_position from, const struct key_position *to)
 {
     struct acceptor *a = s->acceptor;
-    const uint32_t first = acceptor_slot_at(from);
-    const uint32_t last = to == NULL ? PAXOS_SLOTS - 1 : acceptor_slot_at(*to);
+    const uint32_t first = hash_slot_at(from);
+    const uint32_t last = to == NULL ? PAXOS_SLOTS - 1 : hash_slot_at(*to);
 
     if (first < a->scanned_first) a->scanned_first = first;
     if (last > a->scanned_last) a->scanned_last = last;
-}
-
-void acceptor_clamp_to_shard(const struct shard *s, uint32_t *first, uint32_t *last)
-{
-    const struct meta *m = s->config.meta;
-    const struct meta_shard *record = m == NULL ? NULL : meta_shard(m, s->config.group);
-
-    if (*last >= PAXOS_SLOTS) *last = PAXOS_SLOTS - 1;
-    if (record == NULL) return;
-    if (*first < record->slot_first) *first = record->slot_first;
-    if (*last > record->slot_last) *last = record->slot_last;
 }
 
 bool acceptor_supports_surveys(const struct shard *s)
@@ -44,7 +33,7 @@ bool acceptor_supports_surveys(const struct shard *s)
 void acceptor_confirm_range(struct shard *s, const struct shard_request *q, uint32_t first,
                             uint32_t last, struct shard_reply_condition *condition)
 {
-    acceptor_clamp_to_shard(s, &first, &last);
+    shard_clamp_slots(s, &first, &last);
     if (first > last) return;
     const struct paxos_range_read read = {
         .first = first,
@@ -64,7 +53,7 @@ bool shard_has_caught_up(struct shard *s, struct instant since)
     struct acceptor_catch_up *c = &s->acceptor->catch_up;
 
     if (since.ns > c->wanted.ns) c->wanted = since;
-    return c->done.ns >= since.ns || MUTATED(s->config.paxos.disabled_rule == RULE_CATCH_UP);
+    return c->done.ns >= since.ns || IS_MUTANT(s->config.mutant, paxos_backup_stale);
 }
 
 /* Checks the attempt in progress. Returns true while its outcome is unknown. A survey
@@ -94,7 +83,7 @@ void acceptor_catch_up_on_iteration(struct shard *s)
     if (poll_catch_up_attempt(s, c) || c->done.ns >= c->wanted.ns) return;
     if (c->target.ns == 0) c->target = c->wanted;
     all.arrived = c->target;
-    acceptor_clamp_to_shard(s, &all.first, &all.last);
+    shard_clamp_slots(s, &all.first, &all.last);
     if (acceptor_supports_surveys(s) && paxos_may_confirm_range_read(a->core))
         c->ticket = paxos_confirm_range_read(a->core, &all, s->now);
     else if (!acceptor_supports_surveys(s) && !shard_is_sweeping_slots(s))
@@ -114,9 +103,8 @@ static struct key_position flush_start_place(const struct shard_request *q)
 
 static struct key_walk walk_slot(uint32_t slot)
 {
-    return (struct key_walk){.at = acceptor_slot_start(slot),
-                             .end = acceptor_slot_start(slot + 1),
-                             .steps = WALK_UNLIMITED};
+    return (struct key_walk){
+        .at = hash_slot_start(slot), .end = hash_slot_start(slot + 1), .steps = WALK_UNLIMITED};
 }
 
 /* Advances *slot to the next hash slot with keys, to the slot in which *steps are used up, or to
@@ -125,14 +113,14 @@ static struct key_walk walk_slot(uint32_t slot)
 static bool find_slot_to_flush(struct shard *s, uint32_t *slot, int64_t *steps)
 {
     const uint64_t failures = store_read_failure_count(s->store);
-    struct key_walk w = {.at = acceptor_slot_start(*slot), .steps = *steps};
+    struct key_walk w = {.at = hash_slot_start(*slot), .steps = *steps};
     struct bytes key;
     struct item item;
 
     const bool has_more = *slot < PAXOS_SLOTS &&
                           (store_walk(s->store, &w, &key, &item) || w.is_paused);
     *steps = w.steps;
-    *slot = has_more ? acceptor_slot_at(w.at) : PAXOS_SLOTS;
+    *slot = has_more ? hash_slot_at(w.at) : PAXOS_SLOTS;
     w = walk_slot(*slot);
     for (uint32_t n = 0; has_more && n <= FLUSHED_PER_ENTRY; n++)
         if (!store_walk(s->store, &w, &key, &item)) break;
@@ -142,10 +130,10 @@ static bool find_slot_to_flush(struct shard *s, uint32_t *slot, int64_t *steps)
 static uint32_t flush_first_slot(const struct shard *s, const struct shard_request *q,
                                  uint32_t *last)
 {
-    uint32_t first = acceptor_slot_at(flush_start_place(q));
+    uint32_t first = hash_slot_at(flush_start_place(q));
 
     *last = PAXOS_SLOTS - 1;
-    acceptor_clamp_to_shard(s, &first, last);
+    shard_clamp_slots(s, &first, last);
     return first;
 }
 
@@ -169,7 +157,7 @@ bool acceptor_flush_skip_empty_slots(struct shard *s, const struct shard_request
         reply_ok(reply);
     } else if (next > first) {
         last = next - 1;
-        reply_int(reply, (int64_t)acceptor_slot_start(next).v);
+        reply_int(reply, (int64_t)hash_slot_start(next).v);
     } else {
         return false;
     }
@@ -205,7 +193,7 @@ void acceptor_flush_slot(struct shard *s, struct reply *reply)
     const uint32_t slot = s->acceptor->slot;
     const bool is_empty = delete_slot_keys(s, slot) < FLUSHED_PER_ENTRY;
 
-    reply_int(reply, (int64_t)acceptor_slot_start(slot + is_empty).v);
+    reply_int(reply, (int64_t)hash_slot_start(slot + is_empty).v);
 }
 
 /* Each step of FLUSHALL costs round trips and disk syncs, so one step for each hash slot

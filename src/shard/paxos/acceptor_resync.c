@@ -11,9 +11,9 @@
  * survey serves any number of waiters. */
 #include "base/mutation.h"
 #include "meta/reshard.h"
-#include "shard/corruption.h"
-#include "shard/multi/site_budget.h"
 #include "shard/paxos/acceptor.h"
+#include "shard/replica/corruption.h"
+#include "shard/replica/site_budget.h"
 #include "shard/rtt.h"
 
 enum { CONNECT_WAIT_MS = 3000, RESEND_ROUND_TRIPS = 4, POLL_MS = 20, PAUSE_POLL_MS = 200 };
@@ -77,10 +77,8 @@ static bool must_pause(const struct shard *s)
 static bool is_disabled_by_mutant(const struct shard *s)
 {
     (void)s;
-    return MUTATED(s->config.paxos.disabled_rule == RULE_RESYNC) ||
-           MUTATED(s->config.paxos.disabled_rule == RULE_SWEEP) ||
-           MUTATED(s->config.paxos.disabled_rule == RULE_SWEEP_WRITES) ||
-           MUTATED(s->config.paxos.disabled_rule == RULE_CENSUS_EMPTY);
+    return IS_MUTANT(s->config.mutant, paxos_no_resync, paxos_sweep, paxos_sweep_writes,
+                     paxos_census);
 }
 
 bool shard_can_resync_slots(const struct shard *s)
@@ -138,7 +136,7 @@ struct instant acceptor_resync_on_iteration(struct shard *s)
     if (wake_ns != 0 || !paxos_may_confirm_range_read(core)) return (struct instant){wake_ns};
 
     struct paxos_range_read all = {.last = PAXOS_SLOTS - 1, .arrived = s->now, .is_resync = true};
-    acceptor_clamp_to_shard(s, &all.first, &all.last);
+    shard_clamp_slots(s, &all.first, &all.last);
     r->is_requested = false;
     r->waits_since.ns = r->start_at.ns = 0;
     r->ticket = paxos_confirm_range_read(core, &all, s->now);

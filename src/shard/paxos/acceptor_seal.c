@@ -64,7 +64,7 @@ void acceptor_load_fence(struct shard *s)
     struct stored_fence stored;
 
     s->acceptor->seal.has_loaded_fence = true;
-    if (find_fence(s, &stored) && !MUTATED(s->config.reshard_bugs.fence_unused))
+    if (find_fence(s, &stored) && !IS_MUTANT(s->config.mutant, seal_without_fence))
         paxos_set_fence(s->acceptor->core, stored.fence);
 }
 
@@ -137,7 +137,7 @@ static bool prepare_reply(struct shard *s, const struct seal_message *request,
     if (request->kind == EXCHANGE_PROBE) return true;
     if (request->kind == EXCHANGE_SEAL)
         return !paxos_has_pending_writes(s->acceptor->core) ||
-               MUTATED(s->config.reshard_bugs.fences_early);
+               IS_MUTANT(s->config.mutant, seal_fences_early);
     const bool has_fence = find_fence(s, &stored);
     if (has_fence && stored.round == request->round) return stored.index.v <= s->applied.v;
     log_fence(s, request->round, has_fence);
@@ -170,7 +170,7 @@ static bool has_final_state(struct shard *s, const struct server_id *finished, u
 
     for (uint32_t i = 0; i < n; i++)
         paxos_confirm_fence(a->core, finished[i]);
-    if (MUTATED(s->config.reshard_bugs.ends_without_writes)) return true;
+    if (IS_MUTANT(s->config.mutant, seal_without_writes, seal_without_survey)) return true;
     if (a->seal.survey_round != s->config.meta->reshard.round) {
         release_survey(a);
         a->seal.survey_round = s->config.meta->reshard.round;

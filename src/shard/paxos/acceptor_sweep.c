@@ -9,9 +9,9 @@
  *
  * Below feature level 4 there is no census, and step 3 acquires every slot. */
 #include "base/mutation.h"
-#include "shard/corruption.h"
 #include "shard/paxos/acceptor.h"
-#include "shard/repair.h"
+#include "shard/replica/corruption.h"
+#include "shard/replica/repair.h"
 
 static uint64_t write_empty_entry(struct shard *s, uint32_t slot)
 {
@@ -41,7 +41,7 @@ static bool advance_slot(struct shard *s, struct acceptor_sweep_slot *b)
 
     if (b->ticket == 0) {
         if (!paxos_try_acquire_for_sweep(core, b->slot, s->now)) return false;
-        if (MUTATED(s->config.paxos.disabled_rule == RULE_SWEEP_WRITES)) return true;
+        if (IS_MUTANT(s->config.mutant, paxos_sweep_writes)) return true;
         b->ticket = confirm_ownership(s, b);
     }
     const enum paxos_outcome outcome = paxos_ticket_outcome(core, b->ticket);
@@ -138,7 +138,7 @@ uint64_t shard_start_slot_sweep(struct shard *s, uint32_t first, uint32_t last)
     stop_sweep(s->acceptor);
     w->active = true;
     w->epoch = paxos_epoch(s->acceptor->core);
-    w->next_slot = MUTATED(s->config.paxos.disabled_rule == RULE_SWEEP) ? last + 1 : first;
+    w->next_slot = IS_MUTANT(s->config.mutant, paxos_sweep) ? last + 1 : first;
     w->last_slot = last;
     w->phase = SWEEP_COPIES;
     memset(w->occupied, 0xff, sizeof w->occupied);

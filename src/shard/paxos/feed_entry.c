@@ -5,8 +5,8 @@
 
 #include "base/hash.h"
 #include "base/mutation.h"
-#include "shard/multi/site_budget.h"
 #include "shard/paxos/acceptor.h"
+#include "shard/replica/site_budget.h"
 #include "store/corruption.h"
 
 enum {
@@ -312,7 +312,7 @@ static void read_keys_unguarded(const void *arg)
     }
     feed_keys_read_stale(&e->keys, s, e->comparison);
     if (e->is_complete && (!e->is_new || e->begins_snapshot) &&
-        !MUTATED(s->config.paxos.disabled_rule == RULE_FEED_WHOLE_WRITES))
+        !IS_MUTANT(s->config.mutant, paxos_feed_splits))
         e->is_complete = report_log_tail(e, s);
     *call->result = PAXOS_FEED_ENTRY;
 }
@@ -381,7 +381,7 @@ static enum paxos_feed_result read_compared_keys(struct paxos_feed_entry *e, str
     const enum paxos_feed_result result = read_keys(e, s, now);
 
     if (e->keys.bytes > 0 && wall.ms > e->next.time_ms &&
-        !MUTATED(s->config.paxos.disabled_rule == RULE_FEED_READ_TIME))
+        !IS_MUTANT(s->config.mutant, paxos_feed_backdates))
         e->next.time_ms = wall.ms;
     return result;
 }

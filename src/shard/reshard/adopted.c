@@ -11,7 +11,7 @@
 #include "meta/reshard.h"
 #include "shard/reshard/hooks.h"
 #include "shard/reshard/seal_exchange.h"
-#include "shard/shard_internal.h"
+#include "shard/txn/hooks.h"
 #include "shard/txn/lock_move.h"
 #include "store/scan.h"
 
@@ -46,12 +46,12 @@ void adopted_mark_entry(struct shard *s, struct bytes prefix)
     if (prefix.len == 0 || s->next_entry.buf.len > 0 ||
         s->config.meta->cluster.feature_level < META_FEATURE_FULL_FEED)
         return;
-    shard_emit_effect(s, &(struct effect){.kind = EFFECT_PUT,
-                                          .flags = EFFECT_SYSTEM | EFFECT_CREATED,
-                                          .type = ITEM_STRING,
-                                          .key = key});
-    shard_emit_effect(s,
-                      &(struct effect){.kind = EFFECT_DELETE, .flags = EFFECT_SYSTEM, .key = key});
+    s->ops->emit_effect(s, &(struct effect){.kind = EFFECT_PUT,
+                                            .flags = EFFECT_SYSTEM | EFFECT_CREATED,
+                                            .type = ITEM_STRING,
+                                            .key = key});
+    s->ops->emit_effect(
+        s, &(struct effect){.kind = EFFECT_DELETE, .flags = EFFECT_SYSTEM, .key = key});
 }
 
 static bool has_prefix(struct bytes name, struct bytes prefix)
@@ -98,7 +98,7 @@ static struct key_position delete_moved_keys(struct shard *s, struct key_positio
 
     if (deletions.len > 0) adopted_mark_entry(s, prefix);
     for (struct cursor in = cursor_of(buf_bytes(&deletions)); effect_decode(&in, &e) == EFFECT_OK;)
-        shard_emit_effect(s, &e);
+        s->ops->emit_effect(s, &e);
     buf_free(&deletions);
     return has_more ? from : system_kind_start(SYSTEM_LOCK);
 }
@@ -154,8 +154,8 @@ static bool skips_deletion(struct shard *s, bool *is_done)
                    ? r->phase != RESHARD_CLEANING || r->round != seal.round || seal.prefix.len == 0
                    : !seal_is_missing(s);
     const bool skips = *is_done || !is_sealed || !shard_reshard_leads_cleanup(s);
-    if (*is_done && is_sealed && seal.prefix.len > 0 && s->acceptor != NULL)
-        *is_done = acceptor_has_adoption_deletes(s, seal.round);
+    if (*is_done && is_sealed && seal.prefix.len > 0 && mode_owns_slots(s))
+        *is_done = s->mode->slots->has_adoption_deletes(s, seal.round);
     return skips;
 }
 
@@ -183,16 +183,16 @@ bool shard_reshard_delete_moved(struct shard *s, bool *has_advanced)
         r->delete_at.v = 0;
     }
     if (r->delete_at.v == ADOPTED_PASS_DONE && mode_has(s, CAPABILITY_LEADER)) return true;
-    if (shard_check_can_write(s, &none) != SHARD_ACCEPTED ||
+    if (s->ops->check_can_write(s, &none) != SHARD_ACCEPTED ||
         raft_uncommitted_bytes(s->raft) > UNCOMMITTED_BYTES_MAX)
         return false;
     if (!mode_has(s, CAPABILITY_LEADER))
-        return seal_mode_of(s)->delete_adopted(s, prefix, has_advanced);
-    evaluation_begin_entry(s, s->wall);
+        return s->mode->seal->delete_adopted(s, prefix, has_advanced);
+    s->ops->begin_entry(s, s->wall);
     r->delete_at = key_position_is_system(r->delete_at)
                        ? delete_moved_locks(s, r->delete_at, prefix)
                        : delete_moved_keys(s, r->delete_at, prefix);
-    evaluation_end_entry(s, READ_ANY, &condition);
+    s->ops->end_entry(s, READ_ANY, &condition);
     *has_advanced = true;
     return r->delete_at.v == ADOPTED_PASS_DONE;
 }

@@ -10,7 +10,7 @@
 #include "base/mutation.h"
 #include "data/collection/collection.h"
 #include "shard/reshard/resume.h"
-#include "shard/shard_internal.h"
+#include "shard/txn/hooks.h"
 
 enum {
     ITEM_WORK_BYTES = 16,    /* The work for each item, besides its key and its value. */
@@ -53,7 +53,7 @@ static void copy_collection(struct shard *s, const struct stored_item *item)
     copy->new_id = imported_tree_id(s->config.group, ++copy->n_trees);
     copy->after_record = resume_position_after_item(s, copy->stream, item->position, item->key);
     copy->after_record.n_trees = copy->n_trees;
-    if (MUTATED(s->config.reshard_bugs.keeps_tree_ids)) copy->new_id = copy->old_id;
+    if (IS_MUTANT(s->config.mutant, reshard_keeps_tree_ids)) copy->new_id = copy->old_id;
 
     struct buf *value = &s->wal.scratch;
     value->len = 0;
@@ -154,7 +154,7 @@ bool source_charge_rate_limit(struct shard *s)
     struct source_copy *copy = &s->reshard.source->copy;
 
     while (copy->unmetered_bytes >= RATE_CHUNK_BYTES) {
-        if (!transfer_consume_rate(s, RATE_CHUNK_BYTES)) return false;
+        if (!shard_consume_rate(s, RATE_CHUNK_BYTES)) return false;
         copy->unmetered_bytes -= RATE_CHUNK_BYTES;
     }
     return true;

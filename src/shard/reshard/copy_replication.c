@@ -54,5 +54,5 @@ void copy_replication_update(struct shard *s)
 bool copy_replication_has_reached(const struct shard *s, struct log_index index)
 {
     return lowest_awaited_index(s) >= index.v ||
-           MUTATED(s->config.reshard_bugs.copy_awaits_majority);
+           IS_MUTANT(s->config.mutant, reshard_copy_awaits_majority);
 }

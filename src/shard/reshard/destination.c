@@ -6,10 +6,10 @@
 #include "meta/reshard.h"
 #include "shard/evict/access.h"
 #include "shard/mirror/mirror.h"
-#include "shard/paxos/acceptor.h"
 #include "shard/reshard/former_log.h"
 #include "shard/reshard/hooks.h"
-#include "shard/reshard/logical/destination.h"
+#include "shard/reshard/logical_ops.h"
+#include "shard/txn/hooks.h"
 #include "shard/txn/lock_move.h"
 
 /* ---- stream records ---- */
@@ -65,20 +65,21 @@ uint64_t shard_reshard_last_end_round(struct shard *s, struct group_id source)
 
 static bool has_all_end_batches(struct shard *s, const struct reshard_origin *origin)
 {
-    const struct reshard_bugs *bugs = &s->config.reshard_bugs;
     struct stream_record record;
     struct log_index change;
 
     if (origin->round == 0) return false;
     /* Stop waiting after a forced failover or a recovery. Either may have lost a source's last
      * batch (END), which is never resent after the cutover. */
-    if (term_epoch(s->applied_term) > 0 || MUTATED(bugs->serves_early)) return true;
+    if (term_epoch(s->applied_term) > 0 || IS_MUTANT(s->config.mutant, reshard_serves_early))
+        return true;
     /* A majority had all data before the cutover, and every request asks a majority. */
     if (mode_has(s, CAPABILITY_QUORUM_READS)) return true;
     for (uint32_t i = 0; i < origin->sources.n; i++) {
         if (!destination_find_stream(s, origin->sources.at[i], &record, &change)) return false;
         if (change.v > s->applied.v || record.round == 0) return false;
-        if (record.round != origin->round && !MUTATED(bugs->counts_old_end)) return false;
+        if (record.round != origin->round && !IS_MUTANT(s->config.mutant, reshard_counts_old_end))
+            return false;
     }
     return true;
 }
@@ -165,10 +166,11 @@ static enum shard_position_state check_without_items(struct shard *s,
                                                      const struct meta_cutover *cutover,
                                                      const struct shard_position *p)
 {
-    if (cutover == NULL || cutover->source_mode == MODE_MULTI)
+    if (cutover == NULL || policy_mode_has(cutover->source_mode, CAPABILITY_MERGES_WRITES))
         /* After a resharding below feature level 6, no replica may have the items. New sessions
          * keep getting positions in the source of an ADOPT, and must not wait forever. */
-        return acceptor_has_fetched_source_items(s) ? POSITION_REACHED : POSITION_NOT_REACHED;
+        return s->mode->slots->has_fetched_source_items(s) ? POSITION_REACHED
+                                                           : POSITION_NOT_REACHED;
     return p->is_committed && term_epoch(p->term) >= cutover->epoch ? POSITION_REACHED
                                                                     : POSITION_NOT_REACHED;
 }
@@ -189,7 +191,7 @@ enum shard_position_state shard_reshard_check_position(struct shard *s, struct g
     if (!is_direct && !meta_reshard_is_ancestor(s->config.meta, source, s->config.group))
         return POSITION_REACHED;
     if (may_miss_source_items(s, source)) return check_without_items(s, cutover, p);
-    if (cutover != NULL && cutover->source_mode == MODE_MULTI)
+    if (cutover != NULL && policy_mode_has(cutover->source_mode, CAPABILITY_MERGES_WRITES))
         return former_log_has_lost_write(s, source, p) ? POSITION_LOST : POSITION_REACHED;
     if (!is_direct) return former_log_has_position(s, source, p) ? POSITION_REACHED : POSITION_LOST;
     if (!destination_find_stream(s, source, &end, &change) || (end.flags & STREAM_IS_END) == 0)
@@ -232,13 +234,14 @@ static void merge_system_items(struct shard *s, struct bytes effects)
     for (struct cursor in = cursor_of(effects); effect_decode(&in, &e) == EFFECT_OK;) {
         const bool exists = store_find_system_item(s->store, e.key, &old);
         if (e.kind == EFFECT_PUT) e.flags = EFFECT_SYSTEM | (exists ? 0 : EFFECT_CREATED);
-        if (e.kind == EFFECT_PUT || exists) shard_emit_effect(s, &e);
+        if (e.kind == EFFECT_PUT || exists) s->ops->emit_effect(s, &e);
     }
 }
 
 static void merge_end_batch(struct shard *s, const struct stream_record *end)
 {
-    if (s->config.meta->planned.policy.mode == MODE_RAFT) lock_inherit_token(s, end->last_token);
+    if (policy_supports_locks(&s->config.meta->planned.policy))
+        lock_inherit_token(s, end->last_token);
     if ((end->flags & STREAM_HAS_WRITE_RECORD) == 0 && !mirror_has_write_record(s)) return;
     mirror_set_write_record(s, (summarize_streams(s).flags & STREAM_CLIENT_WROTE) != 0);
 }
@@ -247,11 +250,11 @@ static void log_batch(struct shard *s, const struct reshard_batch *batch, struct
 {
     struct shard_reply_condition condition;
 
-    evaluation_begin_entry(s, s->wall);
+    s->ops->begin_entry(s, s->wall);
     stage_effects_unchanged(s, batch->logged, block);
     merge_system_items(s, batch->merged);
     if ((batch->record.flags & STREAM_IS_END) != 0) merge_end_batch(s, &batch->record);
-    evaluation_end_entry(s, READ_ANY, &condition);
+    s->ops->end_entry(s, READ_ANY, &condition);
 }
 
 /* Logs the first batch of a new leader's stream, which replaces the stream `old`. The position of
@@ -268,14 +271,15 @@ static struct stream_record log_takeover(struct shard *s, const struct stream_re
     record.position = old->position;
     record.position.has_partial_tree = false;
     stream_record_encode(&head, &record);
-    if (old->position.has_partial_tree && !MUTATED(s->config.reshard_bugs.keeps_partial_tree)) {
+    if (old->position.has_partial_tree &&
+        !IS_MUTANT(s->config.mutant, reshard_keeps_partial_tree)) {
         const struct effect dead = store_deleted_tree_effect(
             key, imported_tree_id(old->source, old->position.n_trees));
         effect_encode(&head, &dead);
     }
-    evaluation_begin_entry(s, s->wall);
+    s->ops->begin_entry(s, s->wall);
     stage_effects_unchanged(s, buf_bytes(&head), NULL);
-    evaluation_end_entry(s, READ_ANY, &condition);
+    s->ops->end_entry(s, READ_ANY, &condition);
     buf_free(&head);
     return record;
 }
@@ -285,7 +289,7 @@ static struct stream_record log_takeover(struct shard *s, const struct stream_re
  * metadata. */
 static bool is_end_still_needed(const struct shard *s, const struct stream_record *record)
 {
-    return record->round != 0 && !MUTATED(s->config.reshard_bugs.replaces_end) &&
+    return record->round != 0 && !IS_MUTANT(s->config.mutant, reshard_replaces_end) &&
            meta_reshard_round_state(s->config.meta, record->source, record->round, BYTES_OF("")) !=
                RESHARD_ROUND_ABANDONED;
 }
@@ -314,7 +318,7 @@ struct shard_import_result shard_import_batch(struct shard *s, const struct resh
     if (((next->flags & STREAM_IS_LOGICAL) != 0) != s->config.meta->reshard.is_logical)
         return (struct shard_import_result){.status = BATCH_CONFLICT};
     if (s->config.meta->reshard.is_logical)
-        return logical_receive_batch(s, batch, block, has_space);
+        return s->logical->receive_batch(s, batch, block, has_space);
     (void)destination_find_stream(s, next->source, &last, &change);
     const bool takes_over = last.id != next->id;
     if (takes_over) {
@@ -322,12 +326,12 @@ struct shard_import_result shard_import_batch(struct shard *s, const struct resh
         if (status != BATCH_COMMITTED) return (struct shard_import_result){.status = status};
         last.sequence = 0;
     }
-    const bool bug_repeats = MUTATED(s->config.reshard_bugs.batch_twice) && next->sequence > 1 &&
-                             next->sequence <= last.sequence;
+    const bool bug_repeats = IS_MUTANT(s->config.mutant, reshard_batch_twice) &&
+                             next->sequence > 1 && next->sequence <= last.sequence;
     if (next->sequence > last.sequence || bug_repeats) {
         if (s->storage.disk_full) return (struct shard_import_result){.status = BATCH_NO_SPACE};
         if (next->sequence > last.sequence + 1 || !has_space ||
-            shard_check_can_write(s, &none) != SHARD_ACCEPTED)
+            s->ops->check_can_write(s, &none) != SHARD_ACCEPTED)
             return (struct shard_import_result){.status = BATCH_REFUSED, .sequence = last.sequence};
         if (!takes_over) log_batch(s, batch, block);
         last = takes_over ? log_takeover(s, &last, next) : *next;
@@ -370,7 +374,7 @@ enum shard_condition_state shard_import_state(const struct shard *s,
                                               const struct shard_import_result *import)
 {
     if (s->leader_term.v != import->term.v) return CONDITION_LOST;
-    if (import->logical_source.v != 0) return logical_batch_state(s, import);
+    if (import->logical_source.v != 0) return s->logical->batch_state(s, import);
     if (s->applied.v < import->index.v) return CONDITION_PENDING;
     return destination_has_enough_copies(s, import->index, import->flags) ? CONDITION_MET
                                                                           : CONDITION_PENDING;

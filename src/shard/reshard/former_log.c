@@ -3,10 +3,10 @@
 #include "shard/reshard/former_log.h"
 
 #include "meta/reshard.h"
-#include "shard/multi/site.h"
 #include "shard/reshard/source_state.h"
 #include "shard/shard_state.h"
 #include "shard/term_history.h"
+#include "shard/txn/hooks.h"
 
 enum { ROUND_BYTES = 8 };
 
@@ -23,7 +23,7 @@ static void encode_site_history(const struct shard *s, struct buf *out)
 {
     for (uint32_t i = ROUND_BYTES; i-- > 0;)
         buf_put_u8(out, (uint8_t)(s->reshard.source->round >> 8 * i));
-    version_vector_encode(out, causal_logged_vector(s->site->causal));
+    version_vector_encode(out, causal_logged_vector(s->mode->merge->status(s).causal));
     if (out->len > SYSTEM_VALUE_MAX) out->len = ROUND_BYTES;
 }
 
@@ -31,13 +31,14 @@ static void encode_site_history(const struct shard *s, struct buf *out)
  * ends with its term. */
 void former_log_send_history(struct shard *s)
 {
-    const uint32_t level = s->site != NULL ? META_FEATURE_SOURCE_ITEMS : META_FEATURE_FORMER_LOG;
+    const uint32_t level = mode_merges_writes(s) ? META_FEATURE_SOURCE_ITEMS
+                                                 : META_FEATURE_FORMER_LOG;
     struct reshard_source *src = s->reshard.source;
     uint8_t key[FORMER_LOG_KEY_BYTES];
 
-    if (s->acceptor != NULL || s->config.meta->cluster.feature_level < level) return;
+    if (mode_owns_slots(s) || s->config.meta->cluster.feature_level < level) return;
     struct buf history = buf_new(s->config.mem);
-    if (s->site != NULL)
+    if (mode_merges_writes(s))
         encode_site_history(s, &history);
     else
         shard_encode_term_history(s, &history);

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Remembers which entries the log of a replaced shard had, so that a client's position in that
- * log can still be checked (route/reshard/source_positions.h).
+ * log can still be checked (route/request/source_positions.h).
  *
  * In MODE primary, a client may have seen an entry that was not committed yet. A later leader
  * may have kept or discarded that entry, and only the term history (shard/term_history.h) shows

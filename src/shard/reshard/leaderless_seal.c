@@ -12,7 +12,7 @@
 #include "shard/reshard/hooks.h"
 #include "shard/reshard/seal_exchange.h"
 #include "shard/rtt.h"
-#include "shard/shard_internal.h"
+#include "shard/txn/hooks.h"
 
 enum {
     REPEAT_MS = 100, /* The interval of probes, and of resent requests. */
@@ -49,11 +49,6 @@ struct seal_exchanges {
     /* Arrays of struct causal_msg: this iteration's own messages, and all those in shard_out. */
     struct buf queued, messages;
 };
-
-const struct seal_mode *seal_mode_of(const struct shard *s)
-{
-    return s->site != NULL ? &site_seal_mode : &acceptor_seal_mode;
-}
 
 static struct seal_exchanges *get_exchanges(struct shard *s)
 {
@@ -221,7 +216,7 @@ static bool may_reply(struct shard *s, const struct seal_message *request)
     struct shard_seal seal;
 
     if (!s->is_ready ||
-        seal_mode_of(s)->member_list_version(s) != meta_shard_member_list_version(record))
+        s->mode->seal->member_list_version(s) != meta_shard_member_list_version(record))
         return false;
     if (request->kind != EXCHANGE_PROBE) return seal_durably(s, request->round);
     return !s->is_withheld && !shard_reshard_find_seal(s, &seal) && !seal_awaits_cleanup(s);
@@ -240,7 +235,7 @@ static void reply_to_request(struct shard *s, struct shard_out *out)
                                  .id = request->id,
                                  .round = request->round,
                                  .writes = version_vector_new(s->config.mem)};
-    if (may_reply(s, request) && seal_mode_of(s)->prepare_reply(s, request, &reply)) {
+    if (may_reply(s, request) && s->mode->seal->prepare_reply(s, request, &reply)) {
         all->pending.kind = 0;
         encode_message(&all->reply_bytes, &reply);
         if (sender.v == s->config.self.v)
@@ -283,7 +278,7 @@ static void begin_exchange(struct shard *s, struct exchange *x, enum exchange_ki
 
 static bool is_connected(const struct shard *s, struct server_id id)
 {
-    return id.v == s->config.self.v || seal_mode_of(s)->is_connected(s, id);
+    return id.v == s->config.self.v || s->mode->seal->is_connected(s, id);
 }
 
 static uint32_t connected_members(const struct shard *s, const struct exchange *x)
@@ -298,10 +293,10 @@ static uint32_t connected_members(const struct shard *s, const struct exchange *
 /* Returns 0 if the replicas in `set` suffice for a round, or else one of the other replicas. */
 static struct server_id find_missing(const struct shard *s, const struct exchange *x, uint32_t set)
 {
-    const bool needs_all = seal_mode_of(s)->needs_all_replicas &&
-                           !MUTATED(s->config.reshard_bugs.seals_majority);
+    const bool needs_all = s->mode->seal->needs_all_replicas &&
+                           !IS_MUTANT(s->config.mutant, seal_majority);
     const bool has_majority = 2 * (uint32_t)__builtin_popcount(set) > x->n_members ||
-                              MUTATED(s->config.reshard_bugs.seals_minority);
+                              IS_MUTANT(s->config.mutant, seal_minority);
 
     for (uint32_t i = 0; i < x->n_members; i++)
         if ((set & 1u << i) == 0 &&
@@ -314,7 +309,7 @@ static struct server_id find_missing(const struct shard *s, const struct exchang
  * majority, because the pending writes of the other replicas end with an unknown outcome. */
 static bool has_enough_replies(const struct shard *s, const struct exchange *x)
 {
-    if (MUTATED(s->config.reshard_bugs.seals_minority) && x->request.kind == EXCHANGE_FINISH)
+    if (IS_MUTANT(s->config.mutant, seal_minority) && x->request.kind == EXCHANGE_FINISH)
         return find_missing(s, x, x->replied).v == 0;
     const uint32_t expected = connected_members(s, x) &
                               (x->request.kind == EXCHANGE_PROBE ? UINT32_MAX : x->responsive);
@@ -327,7 +322,7 @@ static bool has_enough_replies(const struct shard *s, const struct exchange *x)
 
 static void advance_probe(struct shard *s, struct exchange *x)
 {
-    const bool is_current = seal_mode_of(s)->keep_up(s);
+    const bool is_current = s->mode->seal->keep_up(s);
     const bool has_replies = has_enough_replies(s, x);
 
     if (x->has_ended) {
@@ -354,10 +349,10 @@ static void advance_round(struct shard *s, struct exchange *x)
         return;
     }
     for (uint32_t i = 0; i < x->n_members; i++)
-        if ((x->replied & 1u << i) != 0 || MUTATED(s->config.reshard_bugs.seals_minority))
+        if ((x->replied & 1u << i) != 0 || IS_MUTANT(s->config.mutant, seal_minority))
             finished[n++] = x->members[i];
-    if (!seal_mode_of(s)->has_final_state(s, finished, n)) return;
-    evaluation_flush_shared_entry(s);
+    if (!s->mode->seal->has_final_state(s, finished, n)) return;
+    s->ops->flush_shared_entry(s);
     x->status.end_after = raft_last_index(s->raft);
 }
 

@@ -10,7 +10,7 @@
  *  SEAL    A replica syncs its seal, and from then on starts no request for the moving keys.
  *  FINISH  Ends the work that may still change the keys after the seals.
  *
- * MODE multi (multi/site_seal.c) needs the replies of all replicas. MODE paxos
+ * MODE multi (multi/replication/site_seal.c) needs the replies of all replicas. MODE paxos
  * (paxos/acceptor_seal.c) needs those of a majority. tests/model/reshard has a model of each. */
 #pragma once
 

@@ -2,11 +2,11 @@
 /* Connects the life cycle of a replica with its part in a resharding. See hooks.h. */
 #include "base/mutation.h"
 #include "meta/reshard.h"
-#include "shard/corruption.h"
 #include "shard/mode.h"
 #include "shard/reshard/hooks.h"
-#include "shard/reshard/logical/destination.h"
+#include "shard/reshard/logical_ops.h"
 #include "shard/reshard/seal_exchange.h"
+#include "shard/txn/hooks.h"
 
 enum { UNSEAL_RETRY_MS = 10, IMPORTED_PAGES_BYTES = 4 << 20 };
 
@@ -24,7 +24,7 @@ void reshard_rebuild(struct shard *s)
 void reshard_free(struct shard *s)
 {
     source_end_streams(s);
-    logical_destination_free(s);
+    s->logical->free_destination(s);
     seal_exchange_free(s);
     if (s->reshard.hidden_prefix.cap > 0) buf_free(&s->reshard.hidden_prefix);
 }
@@ -32,7 +32,7 @@ void reshard_free(struct shard *s)
 void reshard_on_step_down(struct shard *s)
 {
     source_end_streams(s);
-    logical_destination_free(s);
+    s->logical->free_destination(s);
     s->reshard.is_complete = false;
 }
 
@@ -81,11 +81,11 @@ void reshard_before_output(struct shard *s, struct shard_out *out)
 
     if (s->reshard.source != NULL) source_end_if_attempt_over(s);
     if (s->reshard.importing && s->is_ready) copy_replication_update(s);
-    if (s->reshard.destination != NULL) logical_apply_batches(s, out);
+    if (s->reshard.destination != NULL) s->logical->apply_batches(s, out);
     if (s->reshard.may_be_sealed && seal_is_missing(s))
         out->progressed |= shard_reshard_restore_seal(s);
     if (!s->is_ready || s->config.meta == NULL || !shard_reshard_find_seal(s, &seal)) return;
-    const bool forgets = MUTATED(s->config.reshard_bugs.forgets_seal) &&
+    const bool forgets = IS_MUTANT(s->config.mutant, seal_forgotten) &&
                          seal.round > s->config.meta->reshard.round;
     if (!forgets && meta_reshard_round_state(s->config.meta, s->config.group, seal.round,
                                              seal.prefix) != RESHARD_ROUND_ABANDONED)
@@ -121,7 +121,7 @@ bool reshard_needs_sync(const struct shard *s, struct log_index from, struct log
 {
     struct raft_entry entry;
 
-    if (from.v == 0 || MUTATED(s->config.reshard_bugs.seal_unsynced)) return false;
+    if (from.v == 0 || IS_MUTANT(s->config.mutant, reshard_seal_unsynced)) return false;
     for (; from.v <= upto.v; from.v++)
         if (raft_entry_at(s->raft, from, &entry) && entry_needs_sync(&entry)) return true;
     return false;

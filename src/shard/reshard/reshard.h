@@ -35,14 +35,6 @@
 
 /* ---- sources ---- */
 
-struct shard_seal {
-    uint64_t round;
-    struct log_index index; /* The entry that wrote the seal, which may be uncommitted. */
-    /* The prefix of an ADOPT, or empty if all keys move. The bytes are valid until the
-     * next call on the shard. */
-    struct bytes prefix;
-};
-
 /* Fills `out` and returns true if the replica's newest state has a seal. */
 bool shard_reshard_find_seal(struct shard *s, struct shard_seal *out);
 /* Logs the seal of a finished ADOPT that the shard has missed, so that the usual cleanup

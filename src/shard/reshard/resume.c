@@ -55,7 +55,7 @@ struct log_index resume_first_replay_index(const struct shard *s, struct log_ind
     const struct reshard_source *src = s->reshard.source;
     struct log_index first = after;
 
-    if (MUTATED(s->config.reshard_bugs.skips_replay)) return after;
+    if (IS_MUTANT(s->config.mutant, reshard_skips_replay)) return after;
     for (uint32_t i = 0; i < src->n_streams; i++) {
         const struct stream_position *p = &src->streams[i].inherited;
         if (p->next_place != 0 && p->index.v < first.v) first = p->index;
@@ -115,7 +115,7 @@ static void add_gap(struct shard *s, struct reshard_stream *x, struct bytes key)
 {
     struct reshard_source *src = s->reshard.source;
 
-    if (MUTATED(s->config.reshard_bugs.ignores_gaps)) return;
+    if (IS_MUTANT(s->config.mutant, reshard_ignores_gaps)) return;
     if (src->gaps.count == GAPS_MAX) src->failure = RESHARD_FAILURE_LEADER_CHANGE;
     hmap_put(&src->gaps, hash_key(src, key), x);
     x->record.position.has_gaps = true;

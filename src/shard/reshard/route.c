@@ -23,7 +23,8 @@ bool source_will_separate_keys(void *ctx, struct bytes a, struct bytes b)
 {
     const struct shard *s = ctx;
 
-    if (s->reshard.source == NULL || MUTATED(s->config.reshard_bugs.plain_rename)) return false;
+    if (s->reshard.source == NULL || IS_MUTANT(s->config.mutant, reshard_plain_rename))
+        return false;
     const struct reshard_stream *from = source_stream_for_key(s, a);
     /* A logical batch has no RENAME, which MODE multi and paxos could not apply in one step. */
     return from != source_stream_for_key(s, b) ||
@@ -40,14 +41,14 @@ struct reshard_stream *source_system_streams(const struct shard *s, const struct
     *n = 0;
     if (!batch_allows_system_effect(e)) return NULL;
     if (e->key.at[0] == SYSTEM_DEDUP) {
-        if (!MUTATED(s->config.reshard_bugs.omits_requests)) *n = src->n_streams;
+        if (!IS_MUTANT(s->config.mutant, reshard_omits_requests)) *n = src->n_streams;
         return src->streams;
     }
     if (e->key.at[0] == SYSTEM_FORMER_LOG) {
         if (former_log_is_needed(s, e->key)) *n = src->n_streams;
         return src->streams;
     }
-    if (e->key.at[0] == SYSTEM_LOCK && s->config.meta->planned.policy.mode != MODE_RAFT)
+    if (e->key.at[0] == SYSTEM_LOCK && !policy_supports_locks(&s->config.meta->planned.policy))
         return NULL;
     struct reshard_stream *to = source_stream_for_key(
         s, (struct bytes){e->key.at + 1, e->key.len - 1});

@@ -18,11 +18,10 @@
 #include "base/mutation.h"
 #include "meta/former_shard.h"
 #include "meta/reshard.h"
-#include "shard/paxos/acceptor.h"
 #include "shard/reshard/hooks.h"
 #include "shard/reshard/seal_exchange.h"
-#include "shard/shard_internal.h"
-#include "store/disk/export.h"
+#include "shard/txn/hooks.h"
+#include "store/readers/export.h"
 
 enum { SEAL_FORMAT = 1 };
 /* The round of a dropped shard's seal. The metadata never shows this round as abandoned. */
@@ -92,7 +91,7 @@ static struct log_index log_seal_effect(struct shard *s, const struct effect *e,
 
     effect_encode(&effects, e);
     if (mark_round != 0) append_adopt_mark(s, mark_round, &effects);
-    const enum shard_refusal refusal = shard_propose_effects(s, buf_bytes(&effects), &condition);
+    const enum shard_refusal refusal = s->ops->propose_effects(s, buf_bytes(&effects), &condition);
     buf_free(&effects);
     return refusal == SHARD_ACCEPTED ? condition.index : (struct log_index){0};
 }
@@ -159,13 +158,13 @@ static struct log_index log_acceptor_unseal(struct shard *s, const struct effect
     static const struct shard_request none = {.n_commands = 0};
     struct shard_reply_condition condition;
 
-    if (shard_check_can_write(s, &none) != SHARD_ACCEPTED) return (struct log_index){0};
+    if (s->ops->check_can_write(s, &none) != SHARD_ACCEPTED) return (struct log_index){0};
     struct buf effects = buf_new(s->config.mem);
     effect_encode(&effects, e);
     if (meta_reshard_round_state(s->config.meta, s->config.group, seal->round, seal->prefix) !=
         RESHARD_ROUND_CUT_OVER)
-        acceptor_remove_fence(s, seal->round, &effects);
-    const enum shard_refusal refusal = shard_propose_effects(s, buf_bytes(&effects), &condition);
+        s->mode->slots->remove_fence(s, seal->round, &effects);
+    const enum shard_refusal refusal = s->ops->propose_effects(s, buf_bytes(&effects), &condition);
     check(refusal == SHARD_ACCEPTED);
     buf_free(&effects);
     return condition.index;
@@ -177,8 +176,8 @@ bool shard_reshard_unseal(struct shard *s)
     struct shard_seal seal;
 
     if (!shard_reshard_find_seal(s, &seal)) return s->reshard.unseal_index.v <= s->applied.v;
-    const struct log_index index = s->acceptor != NULL ? log_acceptor_unseal(s, &e, &seal)
-                                                       : log_seal_effect(s, &e, 0);
+    const struct log_index index = mode_owns_slots(s) ? log_acceptor_unseal(s, &e, &seal)
+                                                      : log_seal_effect(s, &e, 0);
     if (index.v != 0) s->reshard.unseal_index = index;
     return false;
 }
@@ -269,7 +268,7 @@ bool shard_reshard_log_final(struct shard *s)
                                              .value = {&format, 1}});
     if (mode_has(s, CAPABILITY_LEADER))
         effect_encode(&effects, &(struct effect){.kind = EFFECT_FLUSH});
-    const enum shard_refusal refusal = shard_propose_effects(s, buf_bytes(&effects), &condition);
+    const enum shard_refusal refusal = s->ops->propose_effects(s, buf_bytes(&effects), &condition);
     buf_free(&effects);
     return refusal == SHARD_ACCEPTED;
 }
@@ -352,9 +351,8 @@ bool seal_blocks_request(struct shard *s, const struct shard_request *q)
     if (!shard_reshard_find_seal(s, &seal))
         return s->reshard.may_be_sealed && visits_any_key(q) && seal_awaits_metadata(s);
     /* A fence stops all writes, so requests for other keys must not start either. */
-    if (s->acceptor != NULL && (!is_adopted(s, &seal) || paxos_is_fenced(s->acceptor->core)))
-        return true;
-    if (MUTATED(s->config.reshard_bugs.flush_after_end) && q->n_commands == 1 &&
+    if (mode_owns_slots(s) && (!is_adopted(s, &seal) || s->mode->slots->is_fenced(s))) return true;
+    if (IS_MUTANT(s->config.mutant, reshard_flush_after_end) && q->n_commands == 1 &&
         (q->commands[0]->flags & CF_FANOUT) != 0 && (q->commands[0]->flags & CF_WRITE) != 0)
         return false;
     return seal.prefix.len == 0 || (visits_any_key(q) && !is_adopted(s, &seal)) ||
@@ -373,7 +371,7 @@ bool reshard_is_key_frozen(struct shard *s, struct bytes key)
 {
     struct shard_seal seal;
 
-    return s->reshard.importing || closed_prefix_refuses_key(s, BYTES_OF(""), true) ||
+    return s->reshard.importing || s->ops->is_key_closed(s, BYTES_OF(""), true) ||
            (shard_reshard_find_seal(s, &seal) && seal_covers_key(&seal, key));
 }
 

@@ -45,11 +45,6 @@ struct seal_mode {
     bool (*delete_adopted)(struct shard *s, struct bytes prefix, bool *has_advanced);
 };
 
-extern const struct seal_mode site_seal_mode, acceptor_seal_mode;
-
-/* Returns the table of the replica's mode, which must have no leader. */
-const struct seal_mode *seal_mode_of(const struct shard *s);
-
 static inline bool seal_is_exchange_message(struct bytes body)
 {
     return body.len > 0 && body.at[0] == SEAL_MESSAGE_TAG;
@@ -73,13 +68,3 @@ bool adopted_collect_deletions(struct shard *s, struct key_position *from, struc
 void adopted_mark_entry(struct shard *s, struct bytes prefix);
 
 /* ---- paxos/acceptor_seal.c ---- */
-/* Passes the stored fence to the Paxos core, once after a restart. */
-void acceptor_load_fence(struct shard *s);
-/* Ends the fence of an abandoned round, and appends the effect that deletes the stored fence. */
-void acceptor_remove_fence(struct shard *s, uint64_t round, struct buf *effects);
-/* Fetches the deletes that this replica has missed in the finished cleanup of an ADOPT, and returns
- * whether it has them all. No request touches those keys again, so they would otherwise stay. */
-bool acceptor_has_adoption_deletes(struct shard *s, uint64_t round);
-/* Gives up the pending writes if the metadata shows a new ADOPT. Call this before the Paxos core
- * gets a new member list. */
-void acceptor_check_for_adoption(struct shard *s);

@@ -1,13 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Takes the leader of a source through the steps that source.h lists. */
-#include "shard/reshard/logical/source.h"
 #include "base/mutation.h"
 #include "meta/reshard.h"
-#include "shard/corruption.h"
 #include "shard/mirror/mirror.h"
 #include "shard/reshard/former_log.h"
 #include "shard/reshard/hooks.h"
+#include "shard/reshard/logical_ops.h"
 #include "shard/reshard/resume.h"
+#include "shard/txn/hooks.h"
 #include "shard/txn/lock_move.h"
 
 enum {
@@ -23,7 +23,7 @@ enum {
 
 static struct log_index flush_and_get_last_index(struct shard *s)
 {
-    evaluation_flush_shared_entry(s);
+    s->ops->flush_shared_entry(s);
     return raft_last_index(s->raft);
 }
 
@@ -72,7 +72,7 @@ static void create_source(struct shard *s)
     src->gaps = hmap_new(mem);
     src->log = log_reader_new(mem, (struct log_index){0});
     if (resume_is_enabled(s)) return;
-    if (m->reshard.is_logical) src->logical = logical_source_new(mem);
+    if (m->reshard.is_logical) src->logical = s->logical->new_source(mem);
     /* If sealing has begun, an earlier leader has already sent the data. This leader cannot resume
      * that work, so the attempt fails. */
     if (m->reshard.phase == RESHARD_SEALING)
@@ -90,7 +90,7 @@ static void free_source_streams(struct shard *s, struct reshard_source *src)
     src->streams = NULL;
     src->n_streams = 0;
     source_copy_end(&src->copy);
-    logical_source_free(s);
+    s->logical->free_source(s);
     hmap_free(&src->gaps);
     log_reader_free(&src->log);
     src->log = log_reader_new(s->config.mem, (struct log_index){0});
@@ -167,7 +167,7 @@ static enum source_pause open_checkpoint(struct shard *s, struct source_status *
         status->must_step = true;
         return PAUSE_EVENT;
     }
-    if (src->logical != NULL) return logical_open_checkpoint(s);
+    if (src->logical != NULL) return s->logical->open_checkpoint(s);
     src->copy.reader = item_reader_open(s->store);
     if (src->copy.reader == NULL) return PAUSE_TIMER;
     src->copy.keys_total = item_reader_key_count(src->copy.reader);
@@ -191,7 +191,7 @@ static enum source_pause copy_checkpoint(struct shard *s, int64_t *budget_bytes)
 {
     struct reshard_source *src = s->reshard.source;
 
-    if (src->logical != NULL) return logical_copy_checkpoint(s, budget_bytes);
+    if (src->logical != NULL) return s->logical->copy_checkpoint(s, budget_bytes);
     const enum source_pause pause = resume_were_all_items_copied(src)
                                         ? PAUSE_DONE
                                         : source_copy_items(s, budget_bytes);
@@ -216,7 +216,6 @@ static bool is_in_sealing_round(const struct shard *s)
 static bool advance_sealing_round(struct shard *s, struct source_status *status)
 {
     const struct meta_reshard *r = &s->config.meta->reshard;
-    const struct reshard_bugs *bugs = &s->config.reshard_bugs;
     struct reshard_source *src = s->reshard.source;
     struct shard_seal seal;
 
@@ -230,10 +229,11 @@ static bool advance_sealing_round(struct shard *s, struct source_status *status)
         src->has_sent_end = false;
         status->must_step = true;
     }
-    if (src->end_after.v == 0 &&
-        (shard_txns_resolved_upto(s, src->seal_index) || MUTATED(bugs->ends_prepared)))
-        src->end_after.v = flush_and_get_last_index(s).v - MUTATED(bugs->seal_unsynced);
-    if (MUTATED(bugs->reopens_on_timer) && src->has_sent_end &&
+    if (src->end_after.v == 0 && (shard_txns_resolved_upto(s, src->seal_index) ||
+                                  IS_MUTANT(s->config.mutant, reshard_ends_prepared)))
+        src->end_after.v = flush_and_get_last_index(s).v -
+                           IS_MUTANT(s->config.mutant, reshard_seal_unsynced);
+    if (IS_MUTANT(s->config.mutant, reshard_reopens_on_timer) && src->has_sent_end &&
         s->now.ns > src->sealed_at.ns + BUG_REOPEN_MS * NS_PER_MS &&
         shard_reshard_find_seal(s, &seal))
         status->must_step |= !shard_reshard_unseal(s);
@@ -248,7 +248,7 @@ void source_send_end_batch(struct shard *s)
         .index = {src->log.next.v - 1},
         .term = s->leader_term,
         .request_ids_max = shard_count_dedup_items(s),
-        .last_token = MUTATED(s->config.reshard_bugs.omits_token) ? 0 : lock_last_token(s),
+        .last_token = IS_MUTANT(s->config.mutant, reshard_omits_token) ? 0 : lock_last_token(s),
     };
 
     if (mirror_has_write_record(s)) end.flags |= STREAM_HAS_WRITE_RECORD;
@@ -274,7 +274,7 @@ static enum source_pause tail_log(struct shard *s, int64_t *budget_bytes)
 {
     struct reshard_source *src = s->reshard.source;
     const bool ends = is_in_sealing_round(s) && src->end_after.v != 0;
-    struct log_index upto = MUTATED(s->config.reshard_bugs.tails_uncommitted)
+    struct log_index upto = IS_MUTANT(s->config.mutant, reshard_tails_uncommitted)
                                 ? raft_last_index(s->raft)
                                 : s->applied;
 
@@ -295,7 +295,7 @@ static enum source_pause run_source_steps(struct shard *s, struct source_step_li
     struct reshard_source *src = s->reshard.source;
     enum source_pause pause = PAUSE_DONE;
 
-    if (!mode_has(s, CAPABILITY_LEADER)) return logical_run_feed(s, limits, status);
+    if (!mode_has(s, CAPABILITY_LEADER)) return s->logical->run_feed(s, limits, status);
     src->window_bytes = limits->tail_window_bytes;
     if (src->step < STEP_REPLAYING) pause = open_checkpoint(s, status);
     if (src->step == STEP_REPLAYING) pause = replay_log(s, &limits->budget_bytes);
@@ -322,8 +322,8 @@ static uint64_t lag_bytes(const struct shard *s)
  * again, and a waiting LOCK ACQUIRE could time out during back-to-back reshardings. */
 static bool awaits_first_token(struct shard *s)
 {
-    return s->reshard.source->logical == NULL && s->config.meta->planned.policy.mode == MODE_RAFT &&
-           lock_must_wait_for_token(s);
+    return s->reshard.source->logical == NULL &&
+           policy_supports_locks(&s->config.meta->planned.policy) && lock_must_wait_for_token(s);
 }
 
 static bool has_stalled_stream(const struct reshard_source *src)
@@ -446,6 +446,5 @@ void shard_source_on_entries_loaded(struct shard *s, const struct wal_read_resul
 
     if (src == NULL) return;
     log_reader_on_loaded(&src->log, done);
-    if (src->logical != NULL && src->logical->paxos != NULL)
-        log_reader_on_loaded(&src->logical->paxos->log, done);
+    if (src->logical != NULL) s->logical->on_entries_loaded(s, done);
 }

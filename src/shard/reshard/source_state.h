@@ -4,7 +4,7 @@
 
 #include "base/hmap.h"
 #include "shard/reshard/source.h"
-#include "store/disk/item_reader.h"
+#include "store/readers/item_reader.h"
 
 /* The progress of copying the checkpoint. */
 struct source_copy {
@@ -41,6 +41,9 @@ struct reshard_source {
     struct failed_key failed_key; /* The key that has caused a permanent failure. */
     bool has_reported_failure;
     struct logical_source *logical; /* NULL unless the copy is logical (logical/source.h). */
+    /* The feed entries that a logical source has read have the replica's state as of this log
+     * index, or 0 if they have no complete state. */
+    struct log_index current_index;
     bool is_caught_up;
     struct instant stalled_since; /* 0 unless a stream is stalled. */
     bool can_seal; /* Without a leader: the other replicas are ready for a sealing round. */

@@ -3,7 +3,7 @@
  * one entry may end up in several batches, which is harmless because no client sees a
  * destination before END. */
 #include "base/mutation.h"
-#include "shard/reshard/logical/source.h"
+#include "shard/reshard/logical_ops.h"
 #include "shard/reshard/resume.h"
 #include "shard/shard_state.h"
 
@@ -68,7 +68,8 @@ static enum source_pause route_effect(struct shard *s, const struct effect *e,
 
     if (src->failure == RESHARD_FAILURE_NONE) src->failure = effect_failure(s, e);
     if (src->failure != RESHARD_FAILURE_NONE) return PAUSE_EVENT;
-    if (src->logical != NULL) return logical_route_log_effect(s, e, src->log.next, budget_bytes);
+    if (src->logical != NULL)
+        return s->logical->route_log_effect(s, e, src->log.next, budget_bytes);
     if (e->kind == EFFECT_PUT && e->value.len > STORE_PIECE_BYTES) {
         struct reshard_stream *to = source_stream_for_key(s, e->key);
         if (stream_needs_effect(s, to, e)) return source_route_large_effect(s, to, e, budget_bytes);
@@ -92,7 +93,7 @@ static enum source_pause route_entry(struct shard *s, struct bytes payload, int6
     const uint8_t *begin = in.at;
     struct effect e;
 
-    if (MUTATED(s->config.reshard_bugs.skips_entry) && src->log.next.v % BUG_SKIPS_EVERY == 0)
+    if (IS_MUTANT(s->config.mutant, reshard_skips_entry) && src->log.next.v % BUG_SKIPS_EVERY == 0)
         return PAUSE_DONE;
     if (src->offset > 0) in.at += src->offset;
     while (cursor_remaining(&in) > 0) {

@@ -24,8 +24,8 @@
 #include "base/hash.h"
 #include "base/mutation.h"
 #include "meta/reshard.h"
-#include "shard/mirror/mirror_portable.h"
-#include "shard/paxos/acceptor.h"
+#include "shard/txn/hooks.h"
+#include "shard/txn/mirror_portable.h"
 #include "shard/txn/record_codec.h"
 #include "store/fetch.h"
 
@@ -57,7 +57,7 @@ static struct dedup_key dedup_item_key(const struct shard *s, struct bytes id)
 
     check(id.len > 0 && id.len <= SHARD_REQUEST_ID_MAX);
     if (mode_has(s, CAPABILITY_SLOT_OWNERS)) {
-        const uint32_t slot = s->acceptor->slot;
+        const uint32_t slot = s->mode->slots->request_slot(s);
         key.at[key.len++] = (uint8_t)(slot >> 8);
         key.at[key.len++] = (uint8_t)slot;
     }
@@ -75,7 +75,7 @@ uint32_t dedup_inherited_slot(const struct shard *s, struct bytes id)
 }
 
 /* A shard inherits ids in a resharding. A mirror copies the ids that its source has inherited. */
-static bool may_have_inherited_ids(const struct shard *s)
+bool dedup_may_have_inherited_ids(const struct shard *s)
 {
     struct reshard_origin origin;
 
@@ -85,25 +85,13 @@ static bool may_have_inherited_ids(const struct shard *s)
                               meta_reshard_find_origin(s->config.meta, s->config.group, &origin));
 }
 
-/* All inherited ids were written before the cutover or the promotion, so catching up once after
- * that is enough. A promotion changes the import token. */
-bool dedup_awaits_inherited_ids(struct shard *s)
-{
-    if (!may_have_inherited_ids(s)) return false;
-    struct acceptor *a = s->acceptor;
-    const uint64_t token = meta_shard(s->config.meta, s->config.group)->import_token;
-    if (a->first_request_id_at.ns == 0 || a->import_token != token) a->first_request_id_at = s->now;
-    a->import_token = token;
-    return !shard_has_caught_up(s, a->first_request_id_at);
-}
-
 static bool find_request_id(const struct shard *s, struct bytes id, struct item *out)
 {
     struct dedup_key key = dedup_item_key(s, id);
     struct dedup_value record;
 
     if (store_find_system_item(s->store, (struct bytes){key.at, key.len}, out)) return true;
-    if (!may_have_inherited_ids(s)) return false;
+    if (!dedup_may_have_inherited_ids(s)) return false;
     const uint32_t slot = dedup_inherited_slot(s, id);
     key.at[1] = (uint8_t)(slot >> 8);
     key.at[2] = (uint8_t)slot;
@@ -163,9 +151,10 @@ bool shard_has_request_id(const struct shard *s, struct bytes request_id)
 
 uint64_t shard_count_dedup_items(const struct shard *s)
 {
-    const uint64_t n_slot_records = s->acceptor == NULL ? 0 : s->acceptor->n_slot_records;
+    const uint64_t n_slot_records = mode_owns_slots(s) ? s->mode->slots->count_system_items(s) : 0;
     const uint64_t others = n_slot_records + shard_count_locks(s) + s->locks.has_last_token +
-                            (s->evict.state != NULL && s->site == NULL) + s->reshard.n_streams;
+                            (s->evict.state != NULL && !mode_merges_writes(s)) +
+                            s->reshard.n_streams;
     const uint64_t all = store_system_item_count(s->store);
 
     return all > others ? all - others : 0;
@@ -192,10 +181,10 @@ void dedup_record_reply(struct shard *s, const struct shard_request *q, uint8_t 
         .key = {key.at, key.len},
         .value = buf_bytes(&value),
     };
-    if (MUTATED(s->config.bug_dedup_unlogged))
+    if (IS_MUTANT(s->config.mutant, once_unlogged, paxos_once))
         store_stage(s->store, s->next_entry.index, &e);
     else
-        shard_emit_effect(s, &e);
+        s->ops->emit_effect(s, &e);
     buf_free(&value);
 }
 
@@ -273,7 +262,7 @@ void dedup_remove_old_ids(struct shard *s)
         if (HAS_HOOK(s, begin_id_removal) &&
             !s->mode->hooks.begin_id_removal(s, e.key, item.changed_at_index))
             continue;
-        shard_emit_effect(s, &e);
+        s->ops->emit_effect(s, &e);
         /* `skip` counts the items already visited at this position in the store's key
          * order. The deleted item no longer appears in the scan, so do not count it. */
         w.skip--;

@@ -30,10 +30,9 @@
 #include "base/text.h"
 #include "data/caller.h"
 #include "meta/meta.h"
-#include "shard/mirror/mirror_portable.h"
-#include "shard/reshard/hooks.h"
-#include "shard/shard_internal.h"
+#include "shard/txn/hooks.h"
 #include "shard/txn/lock_move.h"
+#include "shard/txn/mirror_portable.h"
 #include "shard/txn/record_codec.h"
 
 enum {
@@ -117,7 +116,7 @@ static bool find_lock_item(struct shard *s, enum system_kind kind, struct bytes 
     struct item item;
     const bool found = store_find_system_item(s->store, make_item_key(&key, kind, name), &item);
 
-    evaluation_record_read(s, found, &item);
+    s->ops->record_read(s, found, &item);
     if (found) *out = decode_stored_lock(item.value);
     return found;
 }
@@ -150,7 +149,7 @@ static void emit_lock_item(struct shard *s, enum system_kind kind, struct bytes 
         .key = make_item_key(&key, kind, name),
         .value = buf_bytes(&value),
     };
-    shard_emit_effect(s, &e);
+    s->ops->emit_effect(s, &e);
     buf_free(&value);
 }
 
@@ -161,7 +160,7 @@ static void emit_lock_removal(struct shard *s, struct bytes name)
                              .flags = EFFECT_SYSTEM,
                              .key = make_item_key(&key, SYSTEM_LOCK, name)};
 
-    shard_emit_effect(s, &e);
+    s->ops->emit_effect(s, &e);
 }
 
 /* ---- leases ---- */
@@ -292,7 +291,7 @@ bool lock_emit_remaining_times(struct shard *s, struct key_position *place, uint
         /* A frozen lock may already belong to another shard. Looking for the seal uses the store,
          * so the item must be found again. */
         name = lease_name(lease);
-        if (reshard_is_key_frozen(s, name)) continue;
+        if (s->ops->is_key_frozen(s, name)) continue;
         check(find_lock_item(s, SYSTEM_LOCK, name, &lock));
         lock.used_ms = lock.ttl_ms - (uint32_t)left_ms;
         emit_lock_item(s, SYSTEM_LOCK, name, &lock, false);
@@ -327,7 +326,7 @@ static void remove_expired_locks(struct shard *s)
     struct shard_reply_condition condition;
 
     if (first_expired_lease(s) == NULL || raft_may_propose(s->raft) != RAFT_PROPOSED) return;
-    evaluation_begin_entry(s, s->wall);
+    s->ops->begin_entry(s, s->wall);
     for (uint32_t n = 0; n < EXPIRED_MAX && (lease = first_expired_lease(s)) != NULL; n++) {
         if (!is_lease_expired(s, lease)) {
             lease_set_ttl(s, lease, lease->ttl_ms);
@@ -335,7 +334,7 @@ static void remove_expired_locks(struct shard *s)
         }
         /* Postpone the release while a resharding has frozen this lock. The destination shards
          * would not learn of a release after this shard's END marker. */
-        if (reshard_is_key_frozen(s, lease_name(lease))) {
+        if (s->ops->is_key_frozen(s, lease_name(lease))) {
             heap_set(&s->locks.leases_by_end, &lease->end, instant_after_ms(s, EXPIRE_RETRY_MS).ns);
             continue;
         }
@@ -343,7 +342,7 @@ static void remove_expired_locks(struct shard *s)
         shard_queue_wakeup(s, name_hash(lease_name(lease)));
         lease_free(s, lease);
     }
-    evaluation_end_entry(s, READ_ANY, &condition);
+    s->ops->end_entry(s, READ_ANY, &condition);
 }
 
 void lock_on_iteration(struct shard *s)
@@ -523,7 +522,7 @@ static uint64_t issue_token(struct shard *s, struct wall_time now)
     struct lock_record last = {.token = 0};
 
     const bool found = find_lock_item(s, SYSTEM_FENCING_TOKEN, none, &last);
-    if (MUTATED(s->config.lock_bugs.ignores_last_token)) last.token = 0;
+    if (IS_MUTANT(s->config.mutant, lock_forgets)) last.token = 0;
     last.token++;
     if (now_us > last.token && now_us < (uint64_t)LOCK_TOKEN_MAX) last.token = now_us;
     last.ttl_ms = term_epoch(s->leader_term);
@@ -559,16 +558,18 @@ static void grant_lock(struct shard *s, const struct acquire_args *acquire, stru
 static void extend_lock(struct shard *s, struct bytes name, struct lock_record *lock,
                         uint32_t ttl_ms)
 {
-    const struct lock_bugs *bugs = &s->config.lock_bugs;
     struct lease *lease = lease_find(s, name);
 
-    const uint32_t logged_ms = MUTATED(bugs->stale_remainder) ? lock->ttl_ms : remaining_ms(lock);
-    if (ttl_ms > logged_ms && !MUTATED(bugs->renewal_unlogged)) {
+    const uint32_t logged_ms = IS_MUTANT(s->config.mutant, lock_stale_remainder)
+                                   ? lock->ttl_ms
+                                   : remaining_ms(lock);
+    if (ttl_ms > logged_ms && !IS_MUTANT(s->config.mutant, lock_unlogged)) {
         if (ttl_ms > lock->ttl_ms) lock->ttl_ms = ttl_ms;
         lock->used_ms = lock->ttl_ms - ttl_ms;
         emit_lock_item(s, SYSTEM_LOCK, name, lock, false);
     }
-    if (instant_after_ms(s, ttl_ms).ns > lease->end.key || MUTATED(bugs->renewal_shortens))
+    if (instant_after_ms(s, ttl_ms).ns > lease->end.key ||
+        IS_MUTANT(s->config.mutant, lock_shortens))
         lease_set_ttl(s, lease, ttl_ms);
 }
 
@@ -815,7 +816,7 @@ static enum error_code run_lock_list(struct shard *s, const struct shard_request
         reply_lock_info(s, q, name, &lock, &rows_reply);
         n++;
     }
-    evaluation_record_read(s, false, NULL);
+    s->ops->record_read(s, false, NULL);
     reply_array(call->reply, 2);
     if (more)
         reply_bulk_int(call->reply, (int64_t)at.v);
@@ -849,5 +850,5 @@ void lock_run_command(void *ctx, const struct command_call *call)
         case COMMAND_FENCE: reply_ok(call->reply); break;
         }
     }
-    if (error != ERROR_NONE) shard_reply_error(s, call->reply, error, call->command->name);
+    if (error != ERROR_NONE) s->ops->reply_error(s, call->reply, error, call->command->name);
 }

@@ -2,8 +2,8 @@
 /* Stores a transaction's record in system items. See record.h. */
 #include "shard/txn/record.h"
 
-#include "shard/corruption.h"
 #include "shard/txn/claims.h"
+#include "shard/txn/hooks.h"
 
 enum { FORMAT_NARROW = 1, FORMAT_WIDE = 2, FORMAT_NUMBERED = 3 };
 enum { ID_BYTES = 4 + 8 + 8, KEY_BYTES = 1 + ID_BYTES + 4, NUMBERED_KEY_BYTES = 1 + 4 + 4 };
@@ -211,7 +211,7 @@ static void emit_record_part(struct shard *s, struct txn_record_key key, uint32_
         .value = value,
     };
 
-    shard_emit_effect(s, &e);
+    s->ops->emit_effect(s, &e);
 }
 
 void txn_record_clear_parts(struct shard *s, struct txn_record_key key, uint32_t from,

@@ -3,8 +3,8 @@
  * record is divided into numbered system items. For use within src/shard/txn. */
 #pragma once
 
-#include "shard/shard_internal.h"
-#include "shard/time/entry_time.h"
+#include "shard/txn/entry_time.h"
+#include "shard/txn/hooks.h"
 #include "shard/txn/txn.h"
 
 /* Maximum size of the times in a PREPARED record, including their header. */

@@ -2,8 +2,8 @@
 /* Grants and ends reservations. See reservation.h. */
 #include "shard/txn/reservation.h"
 
-#include "shard/shard_internal.h"
 #include "shard/txn/claims.h"
+#include "shard/txn/hooks.h"
 
 struct reservation {
     struct txn_id id;
@@ -49,10 +49,10 @@ static void dry_run_commands(struct shard *s, const struct shard_request *q, str
     struct shard_request trial = *q;
 
     trial.expected_replies = (struct bytes){never, sizeof never};
-    const enum txn_vote vote = evaluation_vote_on_txn(s, &trial, reply, NULL);
+    const enum txn_vote vote = s->ops->vote_on_txn(s, &trial, reply, NULL);
     check(vote != TXN_VOTE_YES);
     if (vote != TXN_VOTE_REPLY_DIFFERS && vote != TXN_VOTE_DUPLICATE) reply->out->len = before;
-    evaluation_end_entry(s, q->request_id.len > 0 ? READ_LINEARIZABLE : READ_ANY, condition);
+    s->ops->end_entry(s, q->request_id.len > 0 ? READ_LINEARIZABLE : READ_ANY, condition);
     if (q->request_id.len == 0) *condition = (struct shard_reply_condition){0};
 }
 

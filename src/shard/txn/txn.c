@@ -12,12 +12,10 @@
 #include "data/feed/portable_item.h"
 #include "data/mirror_effects.h"
 #include "meta/meta.h"
-#include "shard/corruption.h"
-#include "shard/mirror/mirror_portable.h"
-#include "shard/shard_internal.h"
-#include "shard/time/entry_time.h"
-#include "shard/txn/backup_hold.h"
 #include "shard/txn/claims.h"
+#include "shard/txn/entry_time.h"
+#include "shard/txn/hooks.h"
+#include "shard/txn/mirror_portable.h"
 #include "shard/txn/record.h"
 #include "shard/txn/reservation.h"
 
@@ -404,7 +402,7 @@ static bool is_key_blocked(struct shard *s, struct bytes key, bool writes, struc
 
     if (holders == 0) return false;
     /* Reading an expired key logs the key's removal, so that read counts as a write. */
-    return writes || holders == CLAIM_WRITER || evaluation_is_key_expired(s, key, now);
+    return writes || holders == CLAIM_WRITER || s->ops->is_key_expired(s, key, now);
 }
 
 static bool is_command_blocked(struct shard *s, const struct shard_request *q, uint32_t i)
@@ -460,7 +458,7 @@ void claims_collect(const struct shard *s, const struct shard_request *q, struct
         const struct command *c = q->commands[i];
         const bool writes = (c->flags & CF_WRITE) != 0;
         uint32_t at = 0;
-        if (MUTATED(s->config.txn_bugs.skips_read_locks) && q->is_cross_shard && !writes) continue;
+        if (IS_MUTANT(s->config.mutant, txn_free_read) && q->is_cross_shard && !writes) continue;
         if (c->flags & CF_FANOUT) buf_put_u64(out, CLAIM_ALL_KEYS | writes);
         while ((at = command_next_key(c, at, q->args[i], q->n_args[i])) != 0)
             append_claim(out, q->args[i][at], writes);
@@ -513,7 +511,7 @@ bool txn_queue_if_blocked(struct shard *s, const struct shard_request *q)
     const struct shard_txns *c = s->txns;
 
     if (q->is_cross_shard && shard_is_held_for_backup(s) &&
-        !MUTATED(s->config.txn_bugs.ignores_backup_hold))
+        !IS_MUTANT(s->config.mutant, txn_unheld))
         return true;
     if (c == NULL || (c->n_holders == 0 && c->waiters.count == 0)) return false;
 
@@ -616,7 +614,7 @@ static void emit_prepared_record(struct shard *s, const struct txn *txn, struct 
     buf_put(&record, events.at, events.len);
     entry_time_encode(s, &record, NULL);
     buf_put(&record, effects.at, effects.len);
-    evaluation_begin_entry(s, now);
+    s->ops->begin_entry(s, now);
     txn_record_emit(s, key, &record, old_parts);
     buf_free(&record);
 }
@@ -649,32 +647,32 @@ static enum shard_refusal prepare_txn(struct shard *s, const struct shard_reques
 {
     const size_t before = reply->out->len;
     struct buf claims = buf_new(s->config.mem), effects = buf_new(s->config.mem);
-    enum txn_vote vote = evaluation_vote_on_txn(s, q, reply, &effects);
+    enum txn_vote vote = s->ops->vote_on_txn(s, q, reply, &effects);
 
     (void)may_write_now;
     if (s->eval.refusal != SHARD_ACCEPTED) return s->eval.refusal;
     *condition = (struct shard_reply_condition){0};
-    if (vote != TXN_VOTE_YES) evaluation_end_entry(s, READ_LINEARIZABLE, condition);
+    if (vote != TXN_VOTE_YES) s->ops->end_entry(s, READ_LINEARIZABLE, condition);
     claims_collect(s, q, &claims);
     if (claims.len + effects.len > txn_bytes_max(s)) vote = TXN_VOTE_TOO_LARGE;
     if (vote == TXN_VOTE_YES) {
         emit_prepared_record(s, s->eval.txn_call->txn, buf_bytes(&claims), buf_bytes(&effects),
                              q->now);
-        evaluation_end_entry(s, READ_ANY, condition);
+        s->ops->end_entry(s, READ_ANY, condition);
     } else if (vote == TXN_VOTE_WATCH_CHANGED || vote == TXN_VOTE_TOO_LARGE) {
         reply->out->len = before;
     }
     buf_free(&claims);
     buf_free(&effects);
     *s->eval.txn_call->vote = vote;
-    return vote != TXN_VOTE_YES && corruption_delays_request(s) ? SHARD_BUSY : SHARD_ACCEPTED;
+    return vote != TXN_VOTE_YES && s->ops->delays_for_corruption(s) ? SHARD_BUSY : SHARD_ACCEPTED;
 }
 
 static enum shard_refusal check_can_prepare(struct shard *s, const struct shard_request *q,
                                             const struct txn_id *id)
 {
-    enum shard_refusal refusal = evaluation_check_can_run(s, q);
-    if (refusal == SHARD_ACCEPTED) refusal = shard_check_can_write(s, q);
+    enum shard_refusal refusal = s->ops->check_can_run(s, q);
+    if (refusal == SHARD_ACCEPTED) refusal = s->ops->check_can_write(s, q);
     if (refusal != SHARD_ACCEPTED) return refusal;
     if (is_id_blocked(s, id)) return SHARD_NOT_LEADER;
     return can_add_open_txn(s, id) ? SHARD_ACCEPTED : SHARD_BACKLOG_FULL;
@@ -691,14 +689,14 @@ enum shard_refusal shard_txn_prepare(struct shard *s, const struct shard_request
     struct txn_call call = {.txn = txn, .vote = vote};
     enum shard_refusal refusal = check_can_prepare(s, q, &txn->id);
     s->eval.txn_call = &call;
-    if (shard_awaits_retry(s, q->ticket)) {
-        if (is_id_blocked(s, &txn->id) || shard_is_held_for_backup(s)) steps_cancel(s);
-        refusal = steps_complete(s, q, reply, condition);
+    if (s->ops->awaits_retry(s, q->ticket)) {
+        if (is_id_blocked(s, &txn->id) || shard_is_held_for_backup(s)) s->ops->cancel_steps(s);
+        refusal = s->ops->complete_steps(s, q, reply, condition);
     } else if (refusal == SHARD_ACCEPTED && claims_to_reserve(q).len > 0) {
         *vote = TXN_VOTE_RESERVED;
         reservation_grant(s, q, reply, condition);
     } else if (refusal == SHARD_ACCEPTED) {
-        refusal = steps_run(s, q, reply, condition, true, prepare_txn);
+        refusal = s->ops->run_in_steps(s, q, reply, condition, true, prepare_txn);
     }
     s->eval.txn_call = NULL;
     if (own == NULL) return refusal;
@@ -714,7 +712,7 @@ static enum shard_refusal check_can_log(const struct shard *s)
 {
     static const struct shard_request none = {.n_commands = 0};
 
-    return shard_check_can_write(s, &none);
+    return s->ops->check_can_write(s, &none);
 }
 
 int64_t txn_prepared_ms(struct shard *s, const struct txn_id *id)
@@ -768,8 +766,8 @@ static void emit_prepared_effects(struct shard *s, const struct txn_record_reade
                                            .prepared_index = prepared_index});
     in = entry_effects_cursor(effects, NULL);
     while ((result = effect_decode(&in, &e)) == EFFECT_OK) {
-        (effect_is_portable(&e) ? mirror_store_portable : shard_emit_effect)(s, &e);
-        steps_charge_effect(s, &e);
+        (effect_is_portable(&e) ? mirror_store_portable : s->ops->emit_effect)(s, &e);
+        s->ops->charge_effect(s, &e);
     }
     check(result == EFFECT_END);
 }
@@ -791,18 +789,18 @@ static enum shard_refusal resolve_txn(struct shard *s, const struct shard_reques
     struct buf done = buf_new(mem_temporary(s->config.mem));
     txn_record_encode_header(&done, &o->txn, TXN_DONE, key.number != 0);
     if (commit_ms != 0) buf_put_u64(&done, (uint64_t)commit_ms);
-    evaluation_begin_entry(s, q->now);
+    s->ops->begin_entry(s, q->now);
     if (commit) {
-        if (!MUTATED(s->config.time_bugs.ignores_resolved)) commit_clock_observe(s, commit_ms);
+        if (!IS_MUTANT(s->config.mutant, time_ignores_resolved)) commit_clock_observe(s, commit_ms);
         emit_prepared_effects(s, &prepared, o->change, commit_ms);
         buf_free(&prepared.bytes);
     }
-    if (s->view.is_in_steps) steps_await_retry(s);
-    if (commit && !MUTATED(s->config.txn_bugs.omits_done_record))
+    if (s->view.is_in_steps) s->ops->await_retry(s);
+    if (commit && !IS_MUTANT(s->config.mutant, txn_undone))
         txn_record_emit(s, key, &done, parts);
     else
         txn_record_clear_parts(s, key, 0, parts);
-    evaluation_end_entry(s, READ_ANY, condition);
+    s->ops->end_entry(s, READ_ANY, condition);
     if (commit)
         s->txns->commit_indexes[condition->index.v % COMMIT_INDEXES_MAX] = condition->index.v;
     buf_free(&done);
@@ -820,7 +818,7 @@ enum shard_refusal shard_txn_resolve(struct shard *s, const struct txn_id *id,
     struct reply no_reply = {&no_bytes, 2};
 
     reservation_release(s, id);
-    if (shard_awaits_retry(s, ticket)) return steps_complete(s, &q, &no_reply, condition);
+    if (s->ops->awaits_retry(s, ticket)) return s->ops->complete_steps(s, &q, &no_reply, condition);
     enum shard_refusal refusal = check_can_log(s);
     if (refusal != SHARD_ACCEPTED) return refusal;
     *condition = (struct shard_reply_condition){0};
@@ -830,8 +828,8 @@ enum shard_refusal shard_txn_resolve(struct shard *s, const struct txn_id *id,
 
     const uint64_t work = (uint64_t)(o->n_parts - 1) * SYSTEM_VALUE_MAX / 2 + o->claims.len;
     s->eval.txn_call = &call;
-    refusal = call.commits && steps_are_advised(s, &q, work)
-                  ? steps_start(s, &q, &no_reply, condition, true, resolve_txn)
+    refusal = call.commits && s->ops->are_steps_advised(s, &q, work)
+                  ? s->ops->start_steps(s, &q, &no_reply, condition, true, resolve_txn)
                   : resolve_txn(s, &q, &no_reply, condition, true);
     s->eval.txn_call = NULL;
     return refusal;
@@ -868,20 +866,19 @@ enum shard_refusal shard_txn_query_state(struct shard *s, const struct txn_id *i
      * transaction. */
     if (o != NULL && o->change.v > s->applied.v && raft_is_ack_async(s->raft))
         *state = TXN_PREPARED;
-    if (o == NULL && prepared && !MUTATED(s->config.txn_bugs.skips_blocking_id)) {
+    if (o == NULL && prepared && !IS_MUTANT(s->config.mutant, txn_unmarked)) {
         claims_init(s);
         hmap_put(&s->txns->blocked_ids, txn_id_hash(id), s->txns);
     }
-    evaluation_begin_entry(s, s->wall);
+    s->ops->begin_entry(s, s->wall);
     /* Unlike a read of a key, the reply must wait even for an entry that commits a transaction.
      * The asking shard removes its record after DONE, and could then not repeat the outcome. */
     if (o != NULL)
         s->eval.read_dependency = o->change;
     else
-        evaluation_record_read(s, false, NULL);
-    evaluation_end_entry(
-        s, MUTATED(s->config.txn_bugs.skips_leader_check) ? READ_ANY : READ_LINEARIZABLE,
-        condition);
+        s->ops->record_read(s, false, NULL);
+    s->ops->end_entry(s, IS_MUTANT(s->config.mutant, txn_unproved) ? READ_ANY : READ_LINEARIZABLE,
+                      condition);
     return SHARD_ACCEPTED;
 }
 
@@ -891,13 +888,13 @@ enum shard_refusal shard_txn_remove_done(struct shard *s, const struct txn_id *i
     if (refusal != SHARD_ACCEPTED) return refusal;
 
     struct shard_reply_condition condition;
-    evaluation_begin_entry(s, s->wall);
+    s->ops->begin_entry(s, s->wall);
     for (uint32_t i = 0; i < n; i++) {
         const struct open_txn *o = shard_txn_find(s, &ids[i]);
         if (o != NULL && o->state == TXN_DONE)
             txn_record_clear_parts(s, txn_record_key_of(o), 0, o->n_parts);
     }
-    evaluation_end_entry(s, READ_ANY, &condition);
+    s->ops->end_entry(s, READ_ANY, &condition);
     return SHARD_ACCEPTED;
 }
 

@@ -99,32 +99,6 @@ static inline uint64_t txn_claim_for_key(struct bytes key, bool writes)
 
 enum txn_state { TXN_NO_RECORD = 1, TXN_PREPARED, TXN_DONE, TXN_STATE_END };
 
-/* A shard's reply to PREPARE. Only TXN_VOTE_YES means that something was prepared. */
-enum txn_vote {
-    TXN_VOTE_YES = 1,
-    /* The request id was already executed; the original replies are returned. */
-    TXN_VOTE_DUPLICATE,
-    TXN_VOTE_WATCH_CHANGED, /* A watched key has changed. */
-    /* The transaction's key locks and changes in this shard together exceed
-     * TXN_BYTES_MAX. */
-    TXN_VOTE_TOO_LARGE,
-    /* This shard's commands failed, for example on a FENCE. The reply is only the
-     * error. */
-    TXN_VOTE_ERROR,
-    /* Other transactions have locked a key. src/route sends this vote, not the shard. */
-    TXN_VOTE_KEYS_LOCKED,
-    /* A command's reply differs from the one that the coordinator expected
-     * (shard_request.expected_replies). All replies are returned. */
-    TXN_VOTE_REPLY_DIFFERS,
-    /* The reservation that the request asked for is granted. The replies that the
-     * commands would give follow, if there are any. */
-    TXN_VOTE_RESERVED,
-    /* A backup has paused new transactions (backup_hold.h). src/route sends this vote. */
-    TXN_VOTE_BACKUP_HOLD,
-    /* TXN_VOTE_YES in a reply that ends with the u64 prepare time. src/route sends this vote. */
-    TXN_VOTE_YES_AT,
-};
-
 enum txn_decision {
     /* Abort: a shard has refused the transaction and will never prepare it. */
     TXN_ABORT = 0,

@@ -6,6 +6,7 @@
 
 #include "context/context.h"
 #include "meta/former_shard.h"
+#include "replication/raft/raft.h"
 #include "shard/evict/limit.h"
 #include "shard/evict/orders.h"
 #include "shard/keyspace_error.h"

@@ -29,7 +29,7 @@ static struct shard *acceptor_of_key(const struct machine *m, struct bytes key)
     const struct meta_shard *record = meta_shard_for_key(&m->process->server->meta, 0, key);
     struct shard *s = record != NULL ? machine_find_replica(m, record->group) : NULL;
 
-    return s != NULL && shard_is_acceptor(s) ? s : NULL;
+    return s != NULL && shard_has_capability(s, CAPABILITY_QUORUM_WRITES) ? s : NULL;
 }
 
 /* Returns the machine's replica of the watched shard, or NULL. */
@@ -69,14 +69,14 @@ static void watch_new_slots(struct members_check *c, struct shard *s)
     struct bytes key;
     struct item item;
 
-    while (c->n_slots < SLOTS_MAX && acceptor_slot_at(at) < PAXOS_SLOTS &&
+    while (c->n_slots < SLOTS_MAX && hash_slot_at(at) < PAXOS_SLOTS &&
            store_next_key(shard_store(s), at, 0, &at, &key, &item)) {
-        const uint32_t number = acceptor_slot_at(at);
+        const uint32_t number = hash_slot_at(at);
         uint32_t i = 0;
         while (i < c->n_slots && c->slots[i].number != number)
             i++;
         if (i == c->n_slots) c->slots[c->n_slots++].number = number;
-        at = acceptor_slot_start(number + 1);
+        at = hash_slot_start(number + 1);
     }
 }
 

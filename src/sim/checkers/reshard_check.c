@@ -10,6 +10,7 @@
 #include "context/out_of_space.h"
 #include "meta/former_shard.h"
 #include "meta/reshard.h"
+#include "replication/raft/raft.h"
 #include "shard/reshard/batch.h"
 #include "shard/reshard/reshard.h"
 #include "shard/txn/txn.h"

@@ -34,6 +34,8 @@
 
 #include "sim/world/world.h"
 
+struct raft_entry;
+
 /* Returns the checker, or NULL if the plan does not reshard. */
 struct reshard_check *reshard_check_new(struct world *w);
 /* Follows the machine's metadata, and checks its replicas. Call this after each event loop

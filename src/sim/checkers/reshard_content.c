@@ -7,6 +7,7 @@
 
 #include "base/hash.h"
 #include "data/collection/collection.h"
+#include "replication/raft/raft.h"
 #include "shard/reshard/reshard.h"
 
 /* The summary of one key, lock or request id. */

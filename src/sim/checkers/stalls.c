@@ -4,6 +4,8 @@
 
 #include <inttypes.h>
 
+#include "replication/raft/raft.h"
+#include "shard/shard.h"
 #include "sim/exemption.h"
 #include "sim/world/work.h"
 

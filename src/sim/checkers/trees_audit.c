@@ -133,7 +133,8 @@ static void audit_key(struct tree_audit *a, struct bytes key, const struct item 
     if (!is_field_ttl_indexed(shard_store(a->shard), &c.ttls))
         fail_audit(a, "the TTL of a field is missing from the expiry index (E7)");
     tree_iter_close(&walk);
-    if (shard_is_acceptor(a->shard)) check_paxos_version(a, key, item, &c);
+    if (shard_has_capability(a->shard, CAPABILITY_QUORUM_WRITES))
+        check_paxos_version(a, key, item, &c);
     collection_close(&c);
     buf_free(&last);
 }
@@ -177,7 +178,7 @@ static void visit_items_of_kind(struct tree_audit *a, enum position_kind kind,
 static bool audit_replica(const struct machine *m, struct shard *s, struct hmap *states)
 {
     /* Collections of MODE multi have another layout, which sites_elements.c checks. */
-    if (shard_is_leaderless(s) && !shard_is_acceptor(s)) return true;
+    if (shard_is_leaderless(s) && !shard_has_capability(s, CAPABILITY_QUORUM_WRITES)) return true;
     /* No client can read a half-built or half-applied entry. */
     if (s->steps.is_suspended || shard_has_partial_entry(s)) return false;
     struct tree_audit a = {.world = m->world,
@@ -193,7 +194,7 @@ static bool audit_replica(const struct machine *m, struct shard *s, struct hmap 
     /* After a forced failover, the new epoch uses the indexes of lost entries again. */
     const uint64_t state = (uint64_t)term_epoch(s->applied_term) << 48 |
                            (uint64_t)shard_group(s).v << 32 | shard_applied_index(s).v;
-    if (!store_has_staged(shard_store(s)) && !shard_is_acceptor(s))
+    if (!store_has_staged(shard_store(s)) && !shard_has_capability(s, CAPABILITY_QUORUM_WRITES))
         check_digest_matches_earlier(
             &a, state, a.digest, "another replica had different collections at this index (E6)");
     const bool is_swept = a.deleted_trees.count == 0;

@@ -6,8 +6,8 @@
 #include "shard/shard_state.h"
 #include "sim/checkers/multi/sites.h"
 #include "sim/faults/flipped_byte.h"
-#include "store/disk/engine_copy.h"
 #include "store/disk/record.h"
+#include "store/salvage/engine_copy.h"
 
 enum { COPY_STEP_BYTES = 2000, RANGE_RECORDS_MAX = 20 };
 

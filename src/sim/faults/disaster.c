@@ -5,6 +5,7 @@
 
 #include "context/context.h"
 #include "meta/reshard.h"
+#include "replication/raft/raft.h"
 #include "shard/reshard/reshard.h"
 #include "sim/checkers/raft/checks.h"
 

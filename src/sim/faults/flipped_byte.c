@@ -4,9 +4,9 @@
 
 #include <string.h>
 
-#include "shard/corruption.h"
 #include "shard/multi/site.h"
-#include "shard/repair.h"
+#include "shard/replica/corruption.h"
+#include "shard/replica/repair.h"
 #include "sim/exemption.h"
 #include "sim/faults/lost_disk.h"
 #include "sim/workloads/workload.h"

@@ -5,7 +5,7 @@
  * ordinary checkers find wrong replies, lost writes and replicas that differ.
  *
  *    RP5  Without any command from an operator, every changed record is found and
- *         replaced. The only exception is a stranded MODE multi replica (shard/repair.h).
+ *         replaced. The only exception is a stranded MODE multi replica (shard/replica/repair.h).
  *         That replica keeps its data and reports its state, and the operator's
  *         replacement of the server ends the problem. */
 #pragma once

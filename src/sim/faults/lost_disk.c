@@ -3,6 +3,8 @@
  * lost_disk.h. */
 #include "sim/faults/lost_disk.h"
 
+#include "replication/raft/raft.h"
+#include "shard/shard.h"
 #include "sim/faults/bootstrap.h"
 #include "sim/workloads/basic_clients.h"
 
@@ -57,7 +59,9 @@ static bool can_lose_one_disk(struct world *w)
         if (process == NULL || !process->is_ready) continue;
         const struct shard *s;
         for (uint32_t k = 0; (s = server_next_replica(process->server, &k)) != NULL;) {
-            if (shard_is_acceptor(s) && !paxos_shard_tolerates_loss(w, s)) return false;
+            if (shard_has_capability(s, CAPABILITY_QUORUM_WRITES) &&
+                !paxos_shard_tolerates_loss(w, s))
+                return false;
             /* Skip MODE multi shards, which need no majority. A lost disk there loses
              * only the writes that no other replica has. */
             if (shard_is_leaderless(s)) continue;

@@ -3,6 +3,7 @@
 #include "sim/faults/lost_entry.h"
 
 #include "context/context.h"
+#include "replication/raft/raft.h"
 #include "shard/shard.h"
 #include "wal/wal_format.h"
 

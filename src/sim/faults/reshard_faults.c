@@ -4,6 +4,7 @@
 #include "sim/faults/reshard_faults.h"
 
 #include "base/hash.h"
+#include "replication/raft/raft.h"
 #include "shard/reshard/reshard.h"
 #include "sim/checkers/reshard_check.h"
 #include "sim/checkers/reshard_content.h"

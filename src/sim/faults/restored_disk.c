@@ -3,6 +3,8 @@
  * restored_disk.h. */
 #include "sim/faults/restored_disk.h"
 
+#include "replication/raft/raft.h"
+#include "shard/shard.h"
 #include "sim/checkers/multi/sites.h"
 #include "sim/checkers/raft/checks.h"
 #include "store/disk/checksum.h"

@@ -4,6 +4,8 @@
 
 #include <stdio.h>
 
+#include "replication/raft/raft.h"
+#include "shard/shard.h"
 #include "sim/checkers/raft/checks.h"
 #include "sim/faults/corrupt_file.h"
 #include "sim/faults/flipped_byte.h"

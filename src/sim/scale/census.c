@@ -3,6 +3,8 @@
 #include "sim/scale/census.h"
 
 #include "controller/controller.h"
+#include "replication/raft/raft.h"
+#include "shard/shard.h"
 #include "sim/checkers/raft/checks.h"
 
 enum {

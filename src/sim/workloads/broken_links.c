@@ -20,6 +20,7 @@
  *
  *    B5  SENTINEL GET-MASTER-ADDR-BY-NAME returns no address.
  *    B6  Blocked clients and subscribers get an error or are disconnected. */
+#include "shard/shard.h"
 #include "sim/workloads/workload.h"
 #include "sim/world/distance.h"
 

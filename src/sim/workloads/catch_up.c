@@ -11,6 +11,7 @@
 #include <inttypes.h>
 
 #include "context/context.h"
+#include "shard/shard.h"
 #include "sim/workloads/workload.h"
 #include "sim/world/distance.h"
 #include "sim/world/machine.h"

@@ -9,7 +9,9 @@
  *    DK2  A server whose disk has been failing for FAILOVER_MS leads no shard that has other
  *         voters.
  *    DK3  A client never reads less than it has written or read before. */
-#include "route/backpressure/disk_state.h"
+#include "replication/raft/raft.h"
+#include "route/backpressure/disk_health.h"
+#include "shard/shard.h"
 #include "sim/exemption.h"
 #include "sim/workloads/workload.h"
 #include "sim/world/distance.h"

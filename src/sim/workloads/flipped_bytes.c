@@ -10,8 +10,9 @@
  *    FB3  Once the reported keys are deleted, no corrupt record remains. */
 #include <stdio.h>
 
+#include "base/mutation.h"
 #include "context/context.h"
-#include "shard/corruption.h"
+#include "shard/replica/corruption.h"
 #include "sim/workloads/workload.h"
 #include "store/disk/record.h"
 
@@ -204,7 +205,7 @@ static void inspect_server(struct workload_run *run, const struct machine *m)
     struct world *w = run->world;
     struct shard *shard = machine_find_replica(m, world_group_under_test(w));
 
-    if (w->mutant == MUTANT_checksum_unverified) kv_memory_skip_verification(m->kv);
+    if (IS_MUTANT(w->mutant, checksum_unverified)) kv_memory_skip_verification(m->kv);
     /* Set the scrub interval directly, as CONFIG SET would. Scrub less often until the final phase,
      * so that client commands find most of the corruption first. */
     m->process->server->config.limits.scrub_interval_ns = (run->is_finishing ? 1 : 4) * NS_PER_SEC;

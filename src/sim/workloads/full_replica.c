@@ -8,7 +8,7 @@
  *    DK5  The server starts to remove its replica within REBUILD_MS of the deletes.
  *    DK6  At the end, each counter has all acknowledged increments. */
 #include "controller/controller.h"
-#include "route/backpressure/disk_state.h"
+#include "route/backpressure/disk_health.h"
 #include "sim/workloads/workload.h"
 #include "sim/world/distance.h"
 

@@ -2,7 +2,9 @@
 /* Makes servers hang, and checks how long the failovers take. hangs.h states the rules. */
 #include "base/minmax.h"
 #include "peer/peer_state.h"
+#include "replication/raft/raft.h"
 #include "route/request/request_eval.h"
+#include "shard/shard.h"
 #include "sim/exemption.h"
 #include "sim/workloads/hangs.h"
 

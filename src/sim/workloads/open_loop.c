@@ -15,6 +15,8 @@
 #include <stdio.h>
 
 #include "base/hash.h"
+#include "replication/raft/raft.h"
+#include "shard/shard.h"
 #include "sim/workloads/workload.h"
 
 enum {

@@ -7,6 +7,7 @@
 #include <stdio.h>
 
 #include "route/route.h"
+#include "shard/shard.h"
 #include "sim/exemption.h"
 #include "sim/workloads/reply.h"
 

@@ -29,12 +29,12 @@
 
 #include "context/context.h"
 #include "data/backup_format.h"
-#include "shard/corruption.h"
-#include "shard/repair.h"
+#include "shard/replica/corruption.h"
+#include "shard/replica/repair.h"
 #include "sim/exemption.h"
 #include "sim/workloads/workload.h"
-#include "store/disk/export.h"
 #include "store/disk/record.h"
+#include "store/readers/export.h"
 
 enum { KEYS_MAX = 600, CORRUPTIONS_MAX = 3, TEXT_MAX = 48, NO_KEY = KEYS_MAX };
 enum { PARTITION_MS = 5000, ALTER_AT_KEYS = 40 };

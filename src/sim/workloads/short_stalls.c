@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Stalls servers briefly, and checks that no election follows. hangs.h states the rule. */
+#include "shard/shard.h"
 #include "sim/workloads/hangs.h"
 
 enum {

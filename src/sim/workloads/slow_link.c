@@ -17,6 +17,8 @@
 #include <inttypes.h>
 #include <stdio.h>
 
+#include "replication/raft/raft.h"
+#include "shard/shard.h"
 #include "sim/exemption.h"
 #include "sim/workloads/workload.h"
 #include "sim/world/distance.h"

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A workload (workload.h) for the limit on client buffers (src/route/backpressure/client_memory.h).
+/* A workload (workload.h) for the limit on client buffers (src/route/client_memory.h).
  * All clients use one server, which depending on the seed is the leader, a follower or
  * has no replica. Each client pipelines pairs of a large read and a write: an MGET of a
  * long value and the client's counter, and an INCR of that counter. The replies to one

@@ -11,6 +11,8 @@
 #include "base/minmax.h"
 #include "context/context.h"
 #include "controller/controller.h"
+#include "replication/raft/raft.h"
+#include "shard/shard.h"
 #include "sim/checkers/raft/checks.h"
 #include "sim/checkers/reshard_check.h"
 #include "sim/faults/flipped_byte.h"

@@ -13,7 +13,7 @@
 #include "base/hmap.h"
 #include "meta/meta.h"
 #include "server/server.h"
-#include "shard/shard.h"
+#include "shard/types.h"
 #include "sim/faults/errnos.h"
 #include "sim/faults/plan.h"
 #include "sim/report.h"
@@ -245,7 +245,7 @@ struct world {
     struct fault_schedule schedule;
     uint64_t seed;
     bool verbose;
-    enum mutant mutant;
+    const char *mutant;
     /* `mem` is the simulator's allocator. Each server process gets a copy of `server_mem`
      * as its own allocator. */
     struct mem mem, server_mem;

@@ -23,7 +23,9 @@
 #pragma once
 
 #include "base/buf.h"
-#include "store/store.h"
+#include "data/item.h"
+#include "store/disk/kv.h"
+#include "store/disk/layout.h"
 
 enum {
     /* Maximum length of a user key inside a storage engine key. A key longer than

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The seal of a MODE multi source (src/shard/multi/site_seal.c).
+"""The seal of a MODE multi source (src/shard/multi/replication/site_seal.c).
 
 Replica 0 is the sending replica. Any replica can pass a write on to any other, which covers relays
 and state transfers. A message can arrive at any later time or never, which covers partitions. A

@@ -2,11 +2,11 @@
 /* Tests SESSION TOKEN and SESSION RESUME (client/session_token.c). A session token lists the log
  * position that a client has seen in each shard. RESUME must restore these positions, and
  * must reject malformed tokens and tokens of other clusters. */
-#include "route/reshard/reroute.h"
-#include "route/reshard/source_positions.h"
-#include "route/task.h"
+#include "route/request/reroute.h"
+#include "route/request/source_positions.h"
+#include "route/request/task.h"
 #include "server/stub_server.h"
-#include "shard/position.h"
+#include "shard/replica/position.h"
 
 #include "base/hash.h"
 #include "base/prng.h"
@@ -45,12 +45,6 @@ bool shard_is_ready_leader(const struct shard *s)
 {
     (void)s;
     return site_last_index > 0;
-}
-
-bool shard_is_acceptor(const struct shard *s)
-{
-    (void)s;
-    return false;
 }
 
 enum mode_column shard_column(const struct shard *s)

@@ -1,9 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Tests how controller/forced_failover.c replies to a client whose forced failover or move was sent
  * to the meta leader (the leader of the Raft group that stores cluster metadata). */
-#include "route/reshard/reroute.h"
+#include "route/request/reroute.h"
+#include "route/request/task.h"
 #include "server/stub_server.h"
-#include "shard/repair.h"
+#include "shard/replica/repair.h"
 #include "unit.h"
 
 /* ---- stubs for other modules ---- */

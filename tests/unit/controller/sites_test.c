@@ -5,12 +5,13 @@
 #include "controller/controller.h"
 #include "controller/integrity.h"
 #include "controller/retention/former_replica.h"
+#include "route/backpressure/disk_health.h"
 #include "route/outage.h"
 #include "server/module_states.h"
-#include "shard/durable_commit.h"
-#include "shard/multi/site_mirror.h"
-#include "shard/multi/site_rejoin.h"
-#include "shard/repair.h"
+#include "shard/multi/replication/site_mirror.h"
+#include "shard/multi/replication/site_rejoin.h"
+#include "shard/replica/durable_commit.h"
+#include "shard/replica/repair.h"
 #include "unit.h"
 
 /* ---- stubs for other modules (sets of servers have one bit per server id) ---- */

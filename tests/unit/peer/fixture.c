@@ -7,6 +7,7 @@
 
 #include "base/hash.h"
 #include "mem_test_alloc.h"
+#include "replication/raft/raft.h"
 
 void mac_for_test(struct bytes secret, struct bytes message, uint8_t out[32])
 {

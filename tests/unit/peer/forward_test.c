@@ -2,6 +2,7 @@
 /* Tests the requests that one server forwards to another. R numbers are scenarios in
  * tests/scenarios.md. */
 #include "peer/fixture.h"
+#include "replication/raft/raft.h"
 
 #include <stdio.h>
 #include <string.h>

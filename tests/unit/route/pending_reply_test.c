@@ -4,6 +4,7 @@
 #include "server/stub_server.h"
 #include <stdio.h>
 
+#include "route/request/request.h"
 #include "unit.h"
 
 static struct shard_reply_condition condition_at(uint64_t index, bool wrote)

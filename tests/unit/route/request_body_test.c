@@ -6,7 +6,8 @@
 
 #include "mem_test_alloc.h"
 #include "meta/reshard.h"
-#include "route/reshard/cutover.h"
+#include "route/request/cutover.h"
+#include "shard/shard.h"
 #include "unit.h"
 
 enum { N_WATCHES = 30, N_COMMANDS = 3, N_KEYS = 100, ARGS_PER_STEP = 8 };

@@ -5,10 +5,10 @@
 #include "route/request/request_queue.h"
 
 #include "mem_test_alloc.h"
-#include "route/paxos_prefetch.h"
+#include "route/request/paxos_prefetch.h"
 #include "route/request/request_wait.h"
-#include "route/reshard/reroute.h"
-#include "route/reshard/source_positions.h"
+#include "route/request/reroute.h"
+#include "route/request/source_positions.h"
 #include "server/module_states.h"
 #include "unit.h"
 

@@ -1,12 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Tests the timeouts of requests that a cutover holds and then moves to another shard. */
-#include "route/reshard/reroute.h"
+#include "route/request/reroute.h"
 
 #include <stdlib.h>
 
 #include "mem_test_alloc.h"
+#include "route/request/cutover.h"
+#include "route/request/reply_flow.h"
+#include "route/request/request_queue.h"
 #include "route/request/request_wait.h"
-#include "route/reshard/cutover.h"
 #include "server/module_states.h"
 #include "unit.h"
 
@@ -161,12 +163,6 @@ void request_leave_wait_list(struct server *s, struct request *r)
 void reply_flow_end_run(struct server *s, const struct request *r)
 {
     (void)s, (void)r;
-    abort();
-}
-
-void blocked_on_metadata_change(struct server *s)
-{
-    (void)s;
     abort();
 }
 

@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Tests tasks, which run a client's command as a sequence of requests to shards (invariants T1 to
- * T3 in route/task.h). */
-#include "route/task.h"
+ * T3 in route/request/task.h). */
+#include "route/request/task.h"
 
 #include "mem_test_alloc.h"
-#include "route/reshard/reroute.h"
+#include "route/request/reroute.h"
 #include "server/module_states.h"
 #include "unit.h"
 

@@ -12,8 +12,12 @@
 #include "feed/feed.h"
 #include "mem_test_alloc.h"
 #include "pubsub/match_queue.h"
-#include "route/authorize.h"
-#include "route/reshard/source_positions.h"
+#include "route/request/authorize.h"
+#include "route/request/reply_flow.h"
+#include "route/request/request_queue.h"
+#include "route/request/source_positions.h"
+#include "route/request/task.h"
+#include "route/request/throttle.h"
 #include "unit.h"
 
 struct stub_server *stub_server;
@@ -37,6 +41,10 @@ struct stub_server *stub_server_new(void)
     h->s.now.ns = NS_PER_SEC;
     h->s.scripts = &h->scripts;
     module_states_attach(&h->modules, &h->s, &h->gs);
+    h->s.route->request_hooks = (struct request_hooks){
+        .on_condition_result = request_on_condition_result,
+        .cancel_position_check = source_positions_cancel_check,
+        .undo_pop = undo_blocking_pop};
     clients_init(&h->s);
     h->s.route->timers = heap_new(&h->mem);
     /* A non-NULL placeholder, which is never dereferenced. */
@@ -215,12 +223,6 @@ void wait_lists_fail_all(struct server *s, struct group_state *gs)
     (void)gs;
 }
 
-bool request_is_first_in_queue(const struct request *r)
-{
-    (void)r;
-    return true;
-}
-
 void request_queues_on_disconnect(struct client_ctx *c)
 {
     (void)c;
@@ -276,7 +278,7 @@ void session_dispatch_command(struct server *s, struct client *c, const struct c
     immediate_reply_end(s, &c->client_ctx);
 }
 
-/* The task stubs are weak symbols, so a test can link the real route/task.c instead. */
+/* The task stubs are weak symbols, so a test can link the real route/request/task.c instead. */
 __attribute__((weak)) bool tasks_on_iteration(struct server *s)
 {
     (void)s;

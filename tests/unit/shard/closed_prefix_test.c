@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Tests closed prefixes (shard/closed_prefix.c): key prefixes that a shard refuses to serve
+/* Tests closed prefixes (shard/replica/closed_prefix.c): key prefixes that a shard refuses to serve
  * because they are moving to another keyspace. A closing takes effect as soon as the
  * leader stages it, and must survive restarts, leader changes and snapshots. */
 #include "shard/shard_world.h"

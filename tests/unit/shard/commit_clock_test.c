@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Tests the commit times and closed times of log entries (shard/time/commit_clock.h). */
+/* Tests the commit times and closed times of log entries (shard/commit_clock.h). */
 #include "shard/shard_world.h"
-#include "shard/time/entry_time.h"
+#include "shard/txn/entry_time.h"
 
 enum { HOUR_MS = 3600000 };
 
@@ -114,7 +114,7 @@ static void commit_time_from_other_shard_does_not_change_time_field(void **state
 
 /* Seals the shard for all keys, or for the prefix of an ADOPT. Returns the closed time of an entry
  * after the seal, which must equal the promise. */
-static int64_t closed_time_after_seal(struct bytes seal_value, struct time_bugs bugs)
+static int64_t closed_time_after_seal(struct bytes seal_value, const char *mutant)
 {
     struct shard_world *w = shards_new(1, 1);
     const uint32_t id = start_at_level_5(w);
@@ -122,7 +122,7 @@ static int64_t closed_time_after_seal(struct bytes seal_value, struct time_bugs 
     struct buf effects = buf_new(&w->mem);
     struct shard_reply_condition condition;
 
-    s->config.time_bugs = bugs;
+    s->config.mutant = mutant;
     (void)prepare(w, id, &first_txn, "SET a 1");
     effect_encode(&effects, &(struct effect){.kind = EFFECT_PUT,
                                              .flags = EFFECT_SYSTEM | EFFECT_CREATED,
@@ -142,12 +142,11 @@ static void shard_that_is_being_replaced_closes_no_time(void **state)
 {
     const struct bytes all = BYTES_OF("\1\1\0\0\0\0\0\0\0");
     const struct bytes prefix = BYTES_OF("\1\1\0\0\0\0\0\0\0prefix");
-    const struct time_bugs none = {0}, mutant = {.closes_past_seal = true};
     (void)state;
 
-    assert_int_equal(closed_time_after_seal(all, none), 0);
-    assert_int_not_equal(closed_time_after_seal(prefix, none), 0);
-    assert_int_not_equal(closed_time_after_seal(all, mutant), 0);
+    assert_int_equal(closed_time_after_seal(all, NULL), 0);
+    assert_int_not_equal(closed_time_after_seal(prefix, NULL), 0);
+    assert_int_not_equal(closed_time_after_seal(all, "time_closes_past_seal"), 0);
 }
 
 static void clock_survives_restart_from_checkpoint(void **state)
@@ -210,7 +209,7 @@ static void mutant_follows_time_that_is_not_agreed(void **state)
     const bool is_agreed = false;
     (void)state;
 
-    w->replicas[id].shard->config.time_bugs.without_majority = true;
+    w->replicas[id].shard->config.mutant = "time_without_majority";
     w->replicas[id].shard->config.is_time_agreed = &is_agreed;
     w->wall.ms += HOUR_MS;
     assert_true(write_key(w, id).commit_ms >= before_ms + HOUR_MS);

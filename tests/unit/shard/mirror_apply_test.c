@@ -4,7 +4,7 @@
 
 #include "base/prng.h"
 #include "data/collection/collection.h"
-#include "shard/shard_internal.h"
+#include "shard/replica/shard_internal.h"
 #include "shard/shard_world.h"
 
 #define NAME "default:{0}feed/1"
@@ -340,7 +340,7 @@ static bool is_outdated_store_accepted(bool has_bug)
     const struct bytes outdated[] = {BYTES_OF("MIRROR"), BYTES_OF("STORE"), BYTES_OF(NAME),
                                      BYTES_OF("third"), BYTES_OF("first")};
 
-    s.shard->config.mirror_bugs.ignores_record = has_bug;
+    s.shard->config.mutant = has_bug ? "mirror_ignores_record" : NULL;
     shards_expect(s.w, 1, "MIRROR STORE " NAME " first", "+OK\r\n");
     shards_expect(s.w, 1, "MIRROR STORE " NAME " second first", "+OK\r\n");
     const bool is_accepted = run_on_test_shard(&s, outdated, 5).at[0] != '-';

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Tests client positions (shard/position.c). A position is the index and term of the last
+/* Tests client positions (shard/replica/position.c). A position is the index and term of the last
  * log entry that a client has written or read. Another replica or a later leader must
  * report whether it has that entry (POSITION_REACHED), does not have it yet
  * (POSITION_NOT_REACHED), or never will (POSITION_LOST). */

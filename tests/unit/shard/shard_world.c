@@ -2,7 +2,7 @@
 /* Implements the test cluster for one shard that shard_world.h declares. */
 #include "shard/shard_world.h"
 
-#include "shard/shard_internal.h"
+#include "shard/replica/shard_internal.h"
 
 #include <stdlib.h>
 #include <string.h>

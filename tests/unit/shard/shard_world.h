@@ -7,7 +7,7 @@
 #include "unit.h"
 
 #include "script/cache.h"
-#include "shard/multi/site_budget.h"
+#include "shard/replica/site_budget.h"
 #include "shard/shard_state.h"
 #include "shard/txn/txn.h"
 #include "store/disk/kv_memory.h"

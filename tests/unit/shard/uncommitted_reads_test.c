@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Tests follower reads of uncommitted entries (shard/uncommitted_reads.c). Under ACK async, a
+/* Tests follower reads of uncommitted entries (shard/replica/uncommitted_reads.c). Under ACK async, a
  * follower serves READ any from entries that it has received but that are not committed
  * yet. The follower must discard that state when the leader changes. */
 #include "shard/shard_world.h"

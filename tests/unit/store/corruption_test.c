@@ -9,10 +9,10 @@
 #include "mem_test_alloc.h"
 #include "store/corruption.h"
 #include "store/disk/checksum.h"
-#include "store/disk/export.h"
 #include "store/disk/kv_memory.h"
 #include "store/disk/scrub_step.h"
 #include "store/orphan_pages.h"
+#include "store/readers/export.h"
 
 enum { FIELDS = 60, LARGE_BYTES = STORE_PIECE_BYTES + 40, STREAM_BYTES = 4 << 20 };
 

@@ -17,7 +17,7 @@
 #include "store/data_size.h"
 #include "store/disk/kv_memory.h"
 #include "store/last_lookup.h"
-#include "store/memory/page_undo.h"
+#include "store/page_undo.h"
 #include "store/probe_expiry.h"
 #include "store/thaw.h"
 

@@ -13,7 +13,7 @@
 #include "base/prng.h"
 #include "data/backup_format.h"
 #include "mem_test_alloc.h"
-#include "store/disk/export.h"
+#include "store/readers/export.h"
 #include "store/store_state.h"
 #include "store/thaw.h"
 #include "store_suite.h"

@@ -7,7 +7,8 @@
 #include <string.h>
 
 #include "mem_test_alloc.h"
-#include "route/authorize.h"
+#include "route/request/authorize.h"
+#include "route/request/request.h"
 #include "route/route.h"
 #include "store/scratch_store.h"
 #include "txn/move.h"

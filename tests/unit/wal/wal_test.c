@@ -110,7 +110,7 @@ static void mutant_durable_before_sync_is_detected(void **state)
 {
     (void)state;
     struct world *w = world_new(3, 4096);
-    w->config.bug_durable_before_sync = true;
+    w->config.mutant = "durable_before_sync";
     world_start(w);
     append_entries(w, 1, 3, 40);
     world_append_entry(w, 1, 4, 4, 40);
@@ -341,7 +341,7 @@ static void mutant_corrupt_tail_is_torn_is_detected(void **state)
 {
     (void)state;
     struct world *w = world_new(9, 4096);
-    w->config.bug_corrupt_tail_is_torn = true;
+    w->config.mutant = "tail_damage_is_torn";
     world_start(w);
     append_entries(w, 1, 9, 37);
     world_run_until_watermark(w);

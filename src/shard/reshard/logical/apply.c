@@ -5,9 +5,9 @@
 #include "base/mutation.h"
 #include "data/mirror_effects.h"
 #include "meta/reshard.h"
-#include "shard/corruption.h"
 #include "shard/multi/site.h"
 #include "shard/paxos/acceptor.h"
+#include "shard/replica/corruption.h"
 #include "shard/reshard/logical/destination.h"
 #include "shard/txn/record_codec.h"
 #include "store/corruption.h"
@@ -164,7 +164,7 @@ static void write_sibling(struct shard *s, struct effect e, struct sibling_origi
     e.meta = (struct bytes){NULL, 0};
     e.has_context = !origin.is_first;
     s->site->intent.overwrites = true;
-    if (!MUTATED(s->config.reshard_bugs.omits_origins))
+    if (!IS_MUTANT(s->config.mutant, reshard_omits_origins))
         s->site->intent.origin = origin_rule_encode(rule, origin.id);
     shard_emit_effect(s, &e);
     s->site->intent.origin.len = 0;

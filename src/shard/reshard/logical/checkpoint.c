@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Reads the checkpoint of a MODE raft or primary source as effects. See source.h. */
 #include "meta/meta.h"
+#include "shard/replica/shard_internal.h"
 #include "shard/reshard/logical/source.h"
-#include "shard/shard_internal.h"
 #include "store/corruption.h"
-#include "store/disk/export.h"
+#include "store/readers/export.h"
 
 enum { CHUNK_READ_BYTES = 32 << 10 };
 

@@ -172,7 +172,7 @@ static bool is_at_other_sites(const struct shard *s, const struct queued_batch *
     struct causal_peer_status peer;
     uint32_t n_connected = 0;
 
-    if (MUTATED(s->config.reshard_bugs.confirms_alone)) return true;
+    if (IS_MUTANT(s->config.mutant, reshard_confirms_alone)) return true;
     for (uint32_t i = 0; causal_get_peer_status(core, i, s->now, &peer); i++)
         n_connected += peer.is_connected && peer.has_same_members;
     if (n_acks == 0 && meta_shard(s->config.meta, s->config.group)->n_voters > 1) return false;
@@ -189,7 +189,7 @@ static bool are_writes_accepted(const struct shard *s, struct queued_batch *b)
 
         if (outcome != PAXOS_AGREED && outcome != PAXOS_PENDING)
             s->reshard.destination->failure = BATCH_CONFLICT;
-        if (outcome != PAXOS_AGREED && !MUTATED(s->config.reshard_bugs.confirms_alone))
+        if (outcome != PAXOS_AGREED && !IS_MUTANT(s->config.mutant, reshard_confirms_alone))
             return false;
         release_last_ticket(s, b);
     }

@@ -8,7 +8,7 @@
 #include "data/json/stored/edit_effect.h"
 #include "data/multi/siblings.h"
 #include "meta/reshard.h"
-#include "shard/multi/site_feed.h"
+#include "shard/multi/replication/site_feed.h"
 #include "shard/reshard/hooks.h"
 #include "shard/reshard/leaderless_seal.h"
 #include "shard/reshard/logical/source.h"
@@ -32,7 +32,7 @@ static void on_entry_read(struct shard *s, struct log_index next, bool is_curren
     struct reshard_source *src = s->reshard.source;
 
     src->log.next = next;
-    src->logical->current_index.v = is_current ? raft_last_index(s->raft).v : 0;
+    src->current_index.v = is_current ? raft_last_index(s->raft).v : 0;
 }
 
 /* ---- MODE multi ---- */
@@ -156,6 +156,13 @@ void logical_end_paxos_entry(struct shard *s)
     l->paxos = NULL;
 }
 
+void logical_on_entries_loaded(struct shard *s, const struct wal_read_result *done)
+{
+    struct logical_source *l = s->reshard.source->logical;
+
+    if (l->paxos != NULL) log_reader_on_loaded(&l->paxos->log, done);
+}
+
 static void take_paxos_entry(struct shard *s)
 {
     struct logical_source *l = s->reshard.source->logical;
@@ -213,7 +220,7 @@ static enum source_pause route_entries(struct shard *s, struct log_index upto,
             src->step = STEP_TAILING;
             src->copy.keys_read = src->copy.keys_total;
         }
-        if (l->current_index.v >= upto.v) return PAUSE_DONE;
+        if (src->current_index.v >= upto.v) return PAUSE_DONE;
         if (limits->budget_bytes <= 0) return PAUSE_BUDGET;
         if (source_is_window_full(src)) return PAUSE_EVENT;
         pause = s->site != NULL ? read_site_entry(s, status) : read_paxos_entry(s, status);
@@ -244,7 +251,7 @@ enum source_pause logical_run_feed(struct shard *s, struct source_step_limits *l
     if (is_sealing && src->has_sent_end) return PAUSE_DONE;
     const bool is_sealed = is_sealing && seal.round == src->round && seal.end_after.v != 0;
     if (is_sealing && src->step == STEP_TAILING && src->logical->effects.len == 0 &&
-        MUTATED(s->config.reshard_bugs.ends_before_current)) {
+        IS_MUTANT(s->config.mutant, reshard_ends_before_current)) {
         source_send_end_batch(s);
         return PAUSE_DONE;
     }

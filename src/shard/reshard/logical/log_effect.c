@@ -15,8 +15,8 @@
 #include "data/collection/batch.h"
 #include "data/collection/field_ttl.h"
 #include "data/string/edit.h"
+#include "shard/replica/shard_internal.h"
 #include "shard/reshard/logical/source.h"
-#include "shard/shard_internal.h"
 #include "store/corruption.h"
 
 enum { LOOKUP_WORK_BYTES = 64 };

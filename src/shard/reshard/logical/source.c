@@ -7,7 +7,7 @@
 #include "meta/reshard.h"
 #include "shard/paxos/acceptor.h"
 #include "shard/txn/record_codec.h"
-#include "store/disk/export.h"
+#include "store/readers/export.h"
 
 enum {
     EFFECT_WORK_BYTES = 16,         /* The work for each effect, besides its bytes. */
@@ -94,7 +94,7 @@ static enum source_pause route_system_effect(struct shard *s, const struct effec
     if (e->key.at[0] == SYSTEM_LOCK && source_stream_for_key(s, name) != NULL)
         return logical_fail(s, RESHARD_FAILURE_LOCK_HELD, name);
     if ((e->key.at[0] == SYSTEM_DEDUP || e->key.at[0] == SYSTEM_PAXOS_DEDUP) &&
-        !MUTATED(s->config.reshard_bugs.omits_requests))
+        !IS_MUTANT(s->config.mutant, reshard_omits_requests))
         route_request_id(s, *e);
     return PAUSE_DONE;
 }

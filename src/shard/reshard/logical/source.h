@@ -44,9 +44,6 @@ struct logical_source {
     struct paxos_feed_entry *paxos;      /* The entry that waits for the WAL, or NULL. */
     bool has_scanned_all;                /* The feed's snapshot has passed the last key. */
     struct instant next_read_request_at; /* Limits how often a pending WAL read is requested. */
-    /* The entries so far have the replica's state as of this log index, or 0 if they have no
-     * complete state. */
-    struct log_index current_index;
 };
 
 /* ---- source.c ---- */
@@ -82,3 +79,8 @@ enum source_pause logical_run_feed(struct shard *s, struct source_step_limits *l
                                    struct source_status *status);
 /* Frees the entry of a MODE paxos feed that waits for the WAL, if there is one. */
 void logical_end_paxos_entry(struct shard *s);
+/* Passes entries from the WAL to that entry. */
+void logical_on_entries_loaded(struct shard *s, const struct wal_read_result *done);
+
+/* ---- ops.c ---- */
+extern const struct logical_ops shard_logical_ops;

@@ -4,8 +4,8 @@
 
 #include "context/context.h"
 #include "meta/feed/feed_name.h"
-#include "shard/feed_source.h"
 #include "shard/keyspace_error.h"
+#include "shard/replica/feed_source.h"
 #include "shard/reshard/reshard.h"
 #include "sim/checkers/raft/checks.h"
 #include "sim/checkers/reshard_check.h"

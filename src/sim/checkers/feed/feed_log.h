@@ -7,6 +7,7 @@
  * come from replaying a branch into a private store. */
 #pragma once
 
+#include "replication/raft/raft.h"
 #include "sim/checkers/feed/feed_map.h"
 #include "sim/world/world.h"
 

@@ -14,7 +14,7 @@
  * form has no such field, so the checker computes that time when a site reports the key. */
 #pragma once
 
-#include "shard/multi/site_feed.h"
+#include "shard/multi/replication/site_feed.h"
 #include "sim/checkers/feed/feed_map.h"
 #include "sim/world/world.h"
 

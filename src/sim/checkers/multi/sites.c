@@ -11,9 +11,9 @@
 #include "crdt/array_insert.h"
 #include "crdt/lifetime.h"
 #include "data/multi/extents.h"
-#include "shard/corruption.h"
-#include "shard/multi/recovery/site_recovery.h"
-#include "shard/repair.h"
+#include "shard/multi/replication/site_recovery.h"
+#include "shard/replica/corruption.h"
+#include "shard/replica/repair.h"
 #include "sim/checkers/multi/sites_state.h"
 #include "sim/checkers/reshard_check.h"
 #include "sim/exemption.h"
@@ -835,7 +835,7 @@ bool sites_after_iteration(struct world *w, uint32_t machine, struct shard *shar
 
     /* MODE paxos needs no check here. That mode is checked only through the replies that
      * clients record. */
-    if (shard_is_acceptor(shard)) return true;
+    if (shard_has_capability(shard, CAPABILITY_QUORUM_WRITES)) return true;
     /* The shard is not an active MODE multi replica, so normally return false to make the
      * caller check the Raft invariants. The exception is a shard with the group id of the
      * MODE multi shard. That shard is left over from a removed replica, and the Raft

@@ -7,6 +7,7 @@
 
 #include "context/context.h"
 #include "script/cache.h"
+#include "shard/shard.h"
 #include "sim/checkers/feed/feed_log.h"
 #include "sim/checkers/feed/full_disk.h"
 #include "sim/checkers/multi/sites.h"

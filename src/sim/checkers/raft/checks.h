@@ -46,6 +46,8 @@
 
 #include "sim/world/world.h"
 
+struct store;
+
 /* The last times of the events that explain a lost write or a lost log entry, or 0. */
 struct loss_times {
     /* A data shard got a new leader, or a replaced leader was still leading. No write that was sent

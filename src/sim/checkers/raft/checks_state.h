@@ -2,6 +2,7 @@
 /* The state and the functions that the files which implement checks.h share. */
 #pragma once
 
+#include "replication/raft/raft.h"
 #include "sim/checkers/raft/checks.h"
 
 enum {

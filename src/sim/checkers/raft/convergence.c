@@ -7,7 +7,7 @@
 
 #include "context/context.h"
 #include "meta/former_shard.h"
-#include "shard/multi/recovery/site_recovery.h"
+#include "shard/multi/replication/site_recovery.h"
 #include "shard/paxos/acceptor.h"
 #include "sim/checkers/raft/checks_state.h"
 #include "sim/exemption.h"
@@ -141,7 +141,9 @@ static bool have_equal_ballots(struct world *w, int machine, struct group_id gro
     for (uint8_t i = 0; i < record->n_voters; i++) {
         m = checks_machine_by_server_id(w, record->voters[i]);
         const struct shard *s = m == NULL ? NULL : machine_find_replica(m, group);
-        if (s == NULL || !shard_is_acceptor(s) || !acceptor_supports_surveys(s)) continue;
+        if (s == NULL || !shard_has_capability(s, CAPABILITY_QUORUM_WRITES) ||
+            !acceptor_supports_surveys(s))
+            continue;
         if (first == NULL) first = s;
         for (uint32_t slot = record->slot_first; s != first && slot <= record->slot_last; slot++)
             if (!ballot_equal(paxos_accepted_ballot(s->acceptor->core, slot),
@@ -161,7 +163,8 @@ static bool has_group_converged(struct world *w, struct group_id group, struct b
     const struct shard *s = machine_find_replica(&w->machines[leader], group);
     /* Skip the remaining Raft checks in MODE paxos and MODE multi, where each replica has
      * an independent local log. */
-    if (shard_is_acceptor(s)) return have_equal_ballots(w, leader, group, why);
+    if (shard_has_capability(s, CAPABILITY_QUORUM_WRITES))
+        return have_equal_ballots(w, leader, group, why);
     if (shard_is_leaderless(s)) return true;
     const struct raft_info info = shard_raft_status(s);
     if (!info.ready) return not_converged(why, "group %u: its leader is not ready", group.v);

@@ -3,6 +3,7 @@
  * and triggers the faults that wait for an event such as a leadership transfer. */
 #include <inttypes.h>
 
+#include "shard/shard.h"
 #include "sim/checkers/raft/checks_state.h"
 
 static void format_server_ids(struct buf *out, const struct server_id *ids, uint32_t n)

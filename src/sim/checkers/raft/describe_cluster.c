@@ -2,6 +2,7 @@
 /* Describes the servers and their replicas for a failure message. */
 #include <inttypes.h>
 
+#include "shard/shard.h"
 #include "sim/checkers/raft/checks_state.h"
 
 static void describe_replica(struct buf *out, const struct machine *m, const struct shard *s)

@@ -4,6 +4,7 @@
 #include <inttypes.h>
 
 #include "base/hash.h"
+#include "shard/shard.h"
 #include "sim/checkers/raft/checks_state.h"
 
 /* Returns a hash of `digest` and of all items in the store from position `from`

@@ -5,6 +5,7 @@
 #include <inttypes.h>
 
 #include "controller/controller.h"
+#include "shard/shard.h"
 #include "sim/checkers/raft/checks_state.h"
 #include "sim/exemption.h"
 

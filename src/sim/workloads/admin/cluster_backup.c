@@ -6,7 +6,7 @@
 #include <stdio.h>
 
 #include "meta/reshard.h"
-#include "route/reshard/cutover.h"
+#include "route/request/cutover.h"
 #include "sim/checkers/backup_contents.h"
 #include "sim/checkers/reshard_check.h"
 #include "sim/exemption.h"

@@ -22,6 +22,8 @@
 
 #include "sim/world/world.h"
 
+struct raft_entry;
+
 /* Creates the clients. Returns NULL if the plan does not use this workload. */
 struct cross_shard_workload *cross_shard_new(struct world *w);
 /* Starts the clients, if the plan has them. */

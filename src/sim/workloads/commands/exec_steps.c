@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* A workload (workload.h) for two features. The first is transactions that the server
  * splits into steps, because a command such as DBSIZE needs several shards
- * (src/client/exec_order.h). The second is scripts that list keys (src/shard/listing.c).
+ * (src/client/exec_order.h). The second is scripts that list keys (src/shard/replica/listing.c).
  *
  * Each client is the only user of a numbered database, so the client's own writes
  * determine its replies. Each key is written once, and may later be deleted.

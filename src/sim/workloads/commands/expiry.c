@@ -5,6 +5,7 @@
 #include <inttypes.h>
 #include <stdio.h>
 
+#include "shard/shard.h"
 #include "sim/workloads/sim_conn.h"
 
 enum {

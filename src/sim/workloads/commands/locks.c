@@ -6,6 +6,7 @@
 #include <stdio.h>
 
 #include "base/text.h"
+#include "shard/shard.h"
 #include "sim/workloads/sim_conn.h"
 
 enum {

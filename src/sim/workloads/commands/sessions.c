@@ -10,6 +10,7 @@
 
 #include "base/text.h"
 #include "data/error_code.h"
+#include "shard/shard.h"
 #include "sim/checkers/reshard_check.h"
 #include "sim/exemption.h"
 #include "sim/faults/flipped_byte.h"

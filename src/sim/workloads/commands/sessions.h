@@ -33,6 +33,8 @@
 
 #include "sim/world/world.h"
 
+struct raft_entry;
+
 /* Creates the clients. Returns NULL if the plan does not use this workload. */
 struct session_clients *session_clients_new(struct world *w);
 /* Handles a network event on a client's connection. */

@@ -13,6 +13,7 @@
 #include <stdio.h>
 
 #include "context/context.h"
+#include "replication/raft/raft.h"
 #include "server/evict_memory.h"
 #include "shard/evict/admit.h"
 #include "sim/checkers/eviction_check.h"

@@ -5,6 +5,7 @@
 #include <stdio.h>
 
 #include "base/hash.h"
+#include "base/mutation.h"
 #include "base/text.h"
 #include "resp/reply.h"
 #include "sim/workloads/feed/feed_reply.h"
@@ -200,7 +201,7 @@ void archiver_begin(struct archiver *a, struct world *w, struct bytes reply)
     a->world = w;
     a->prng = prng_for_stream(w->seed, PRNG_CLIENTS + 5000);
     a->horizon = horizon_new(&w->mem);
-    a->horizon.bug_skips_prepared = w->mutant == MUTANT_horizon_skips_prepared;
+    a->horizon.bug_skips_prepared = IS_MUTANT(w->mutant, horizon_skips_prepared);
     a->records = buf_new(&w->mem);
     a->effects = buf_new(&w->mem);
     check(reply_read_header(&in, '*', &n));

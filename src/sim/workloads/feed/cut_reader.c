@@ -6,6 +6,7 @@
 #include <stdio.h>
 
 #include "base/minmax.h"
+#include "base/mutation.h"
 #include "base/text.h"
 #include "resp/reply.h"
 #include "sim/exemption.h"
@@ -291,7 +292,7 @@ void cut_reader_begin(struct cut_reader *r, struct world *w, struct cut_sink sin
     r->sink = sink;
     r->prng = prng_for_stream(w->seed, PRNG_CLIENTS + 5100);
     r->tracker = cut_tracker_new(&w->mem);
-    r->tracker.bug_trusts_promises = w->mutant == MUTANT_cut_trusts_promises;
+    r->tracker.bug_trusts_promises = IS_MUTANT(w->mutant, cut_trusts_promises);
     check(reply_read_header(&in, '*', &n) && reply_read_bulk(&in, &name));
     set_text(add_stream(r, CATALOG, BYTES_OF("0"))->name, name, ":full");
     on_tick(r, 0, 0);

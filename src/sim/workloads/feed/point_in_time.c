@@ -14,8 +14,10 @@
 #include <inttypes.h>
 #include <stdio.h>
 
+#include "base/mutation.h"
 #include "base/text.h"
 #include "context/context.h"
+#include "shard/shard.h"
 #include "sim/exemption.h"
 #include "sim/workloads/feed/archiver.h"
 #include "sim/workloads/workload.h"
@@ -125,8 +127,8 @@ static void check_restore_to_time(struct point_in_time_state *p, int64_t time_ms
     struct world *w = p->archiver.world;
     struct restore_cut cut = restore_cut_new(&w->mem, time_ms);
 
-    cut.mutants = (struct cut_mutants){w->mutant == MUTANT_restore_by_resolve_time,
-                                       w->mutant == MUTANT_restore_keeps_dependents};
+    cut.mutants = (struct cut_mutants){IS_MUTANT(w->mutant, restore_by_resolve_time),
+                                       IS_MUTANT(w->mutant, restore_keeps_dependents)};
     const size_t n = feed_records_to_cut(&p->archiver, &cut);
     restore_cut_finish(&cut);
     memset(p->counters, 0, sizeof p->counters);

@@ -10,7 +10,7 @@
 #include "base/text.h"
 #include "controller/retention/registrations.h"
 #include "resp/reply.h"
-#include "shard/shard_internal.h"
+#include "shard/replica/shard_internal.h"
 #include "sim/checkers/reshard_check.h"
 #include "sim/workloads/feed/feed_reply.h"
 #include "sim/workloads/workload.h"

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A workload (workload.h) for a mirror of MODE multi or paxos (shard/multi/site_mirror.h and
+/* A workload (workload.h) for a mirror of MODE multi or paxos (shard/multi/replication/site_mirror.h and
  * meta/mirror_claim.h). A client writes until an operator has set MIRROR yes. Two imports then take
  * over from each other, repeat writes whose outcome is unknown, and pause just before a write.
  * Step n deletes the key n - 1, and creates the key n. The workload's own state takes the place of

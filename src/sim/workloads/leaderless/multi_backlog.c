@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* A workload (workload.h) for the budget and the flow control of MODE multi replication
- * (shard/multi/site_budget.h). Clients at all servers write sets and strings, while slow
+ * (shard/replica/site_budget.h). Clients at all servers write sets and strings, while slow
  * disks and a low memory limit make the replicas fall behind. The plan must not have
  * faults that lose or delay messages.
  *

@@ -4,6 +4,7 @@
  *
  *    PE1  Within REMOVAL_MS after the last write, no replica stores any of the keys. This includes
  *         the keys whose owner has restarted, and those whose delete a replica has missed. */
+#include "shard/shard.h"
 #include "sim/workloads/workload.h"
 
 enum { KEYS_MAX = 1500, TTL_MS = 2000, REMOVAL_MS = 25000 };

@@ -13,6 +13,7 @@
 #include "base/text.h"
 #include "context/context.h"
 #include "resp/reply.h"
+#include "shard/shard.h"
 #include "sim/exemption.h"
 #include "sim/workloads/workload.h"
 

@@ -103,7 +103,7 @@ static bool does_server_store_all_keys(const struct missed_writes_state *all,
         struct shard *s;
         snprintf(key, sizeof key, "own:%u", all->written[i]);
         for (uint32_t at = 0; (s = server_next_replica(m->process->server, &at)) != NULL;)
-            is_found |= shard_is_acceptor(s) &&
+            is_found |= shard_has_capability(s, CAPABILITY_QUORUM_WRITES) &&
                         store_find(shard_store(s), bytes_of_str(key), &item);
         if (!is_found) return false;
     }

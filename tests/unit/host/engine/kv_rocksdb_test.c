@@ -16,9 +16,9 @@
 #include "host/engine/rocksdb_state.h"
 #include "mem_test_alloc.h"
 #include "store/corruption.h"
-#include "store/disk/export.h"
+#include "store/crdt_collections.h"
 #include "store/disk/sample_records.h"
-#include "store/multi/crdt_collections.h"
+#include "store/readers/export.h"
 #include "store/store_suite.h"
 
 static struct kv_rocksdb *engine;

@@ -21,9 +21,9 @@
 #include "host/engine/kv_lmdb.h"
 #include "host/engine/rocksdb_state.h"
 #include "mem_test_alloc.h"
-#include "store/disk/engine_copy.h"
 #include "store/disk/sample_records.h"
 #include "store/lost_ranges.h"
+#include "store/salvage/engine_copy.h"
 
 #define DB_PATH "data/store/db"
 #define NEW_PATH "data/store/new"

@@ -778,17 +778,10 @@ static void sites_converge_in_causal_order_under_faults(void **state)
                 coverage.joins > 0);
 }
 
-#define BUG(name) #name, offsetof(struct causal_config, name)
-static const struct {
-    const char *name;
-    size_t at;
-} bugs[] = {
-    {BUG(bug_new_writer)},          {BUG(bug_no_holes)},
-    {BUG(bug_causal_order)},        {BUG(bug_later_time)},
-    {BUG(bug_stable_skips_peers)},  {BUG(bug_stable_skips_arrival)},
-    {BUG(bug_stable_skips_clocks)}, {BUG(bug_same_members)},
-    {BUG(bug_same_incarnation)},    {BUG(bug_removed)},
-    {BUG(bug_before_durable)},
+static const char *const bugs[] = {
+    "sites_new_writer",       "sites_no_holes",     "sites_causal_order",   "sites_later_time",
+    "sites_settled_there",    "sites_settled_here", "sites_settled_clocks", "sites_same_members",
+    "sites_same_incarnation", "sites_removed",      "sites_before_durable",
 };
 
 /* Each injected bug must be detected, either by this file's checks or by a check() in the
@@ -802,7 +795,7 @@ static void every_injected_bug_is_detected(void **state)
         volatile bool caught = false;
         char text[200] = "";
 
-        *((bool *)&config + bugs[i].at) = true;
+        config.mutant = bugs[i];
         catches_check_failure = true;
         while (!caught && ++seed <= 5000) {
             if (setjmp(check_failure_jump) != 0) {
@@ -813,7 +806,7 @@ static void every_injected_bug_is_detected(void **state)
             }
         }
         catches_check_failure = false;
-        print_message("%s, seed %lu: %s\n", bugs[i].name, seed, text);
+        print_message("%s, seed %lu: %s\n", bugs[i], seed, text);
         assert_true(caught);
     }
 }

@@ -13,7 +13,7 @@ static void random_schedules_are_linearizable(void **state)
 {
     (void)state;
     for (uint64_t seed = 1; seed <= unit_seeds(SEEDS); seed++) {
-        const char *problem = rig_run_random(seed, PAXOS_RULE_NONE);
+        const char *problem = rig_run_random(seed, NULL);
         if (problem != NULL) fail_msg("seed %llu: %s", (unsigned long long)seed, problem);
     }
 }
@@ -23,12 +23,12 @@ static void disabled_rule_fails_some_random_schedule(void **state)
 {
     static const struct {
         const char *name;
-        enum paxos_rule rule;
+        const char *rule;
     } rules[] = {
-        {"number grows", RULE_NUMBER_GROWS}, {"disk first", RULE_DISK_FIRST},
-        {"promise", RULE_PROMISE},           {"base", RULE_BASE},
-        {"highest", RULE_HIGHEST},           {"agreed", RULE_AGREED},
-        {"both sets", RULE_BOTH_SETS},       {"more than half", RULE_MORE_THAN_HALF},
+        {"number grows", "paxos_number_grows"}, {"disk first", "paxos_disk_first"},
+        {"promise", "paxos_promise"},           {"base", "paxos_base"},
+        {"highest", "paxos_highest"},           {"agreed", "paxos_agreed"},
+        {"both sets", "paxos_both_sets"},       {"more than half", "paxos_more_than_half"},
     };
 
     (void)state;
@@ -46,60 +46,60 @@ static void disabled_rule_fails_some_random_schedule(void **state)
 static void scripted_schedules_fail_only_with_rule_disabled(void **state)
 {
     static const struct {
-        enum paxos_rule rule;
+        const char *rule;
         const char *schedule;
     } schedules[] = {
         /* A loses its first write in a restart. B has that write and mistakes A's second
          * write for the first. */
-        {RULE_ROUND_ONCE, "Aa A>C C>A A>B A/C B/A A! Aa A>C C>A"},
+        {"paxos_round_once", "Aa A>C C>A A>B A/C B/A A! Aa A>C C>A"},
         /* A does not know that it is no longer a member, and writes with B. C reads with
          * D. */
-        {RULE_OLDER_EPOCH,
+        {"paxos_older_epoch",
          "At Af A/B A/C A! B2 C2 D2 Bs B>C B>D C>B D>B B>C B>D C>B D>B C3 D3 B/A C/A D/A "
          "Aa A>B B>A A>B B>A A>B B>A Cr C>D D>C"},
         /* A took part in the membership change but knows only the old members, so A reads
          * with B. C and D have written in the meantime. */
-        {RULE_KNOWN_MEMBERS,
+        {"paxos_known_members",
          "C2 D2 Cs C>A C>B C>D A>C B>C D>C C>A C>B C>D A>C B>C D>C C3 D3 C/A C/B "
          "Ca C>D D>C C>D D>C C>D D>C Ar A>B B>A"},
         /* C accepts B's write without having promised B's round, and then accepts an
          * older state from A. */
-        {RULE_ACCEPT_PROMISES, "Aa A>C C>A A/C Aa A]C C>A A>B B>A Ba B/C B>A A>B B/A B>C C>B "
-                               "B>C C>B A>C Ar A>C C>A"},
+        {"paxos_accept_promises", "Aa A>C C>A A/C Aa A]C C>A A>B B>A Ba B/C B>A A>B B/A B>C C>B "
+                                  "B>C C>B A>C Ar A>C C>A"},
         /* An old state is delivered a second time. */
-        {RULE_NEVER_BACK, "Aa A>C C>A A/C Aa A>C C>A A=C C>A Aa A]C C>A A>C A/B "
-                          "Ba B>C C>B B>C C>B B>C C>B"},
+        {"paxos_never_back", "Aa A>C C>A A/C Aa A>C C>A A=C C>A Aa A]C C>A A>C A/B "
+                             "Ba B>C C>B B>C C>B B>C C>B"},
         /* A finds a write on C that B has never seen, and adopts the write without a new
          * ballot. */
-        {RULE_NEW_BALLOT, "Aa A>C C>A A>C C/A A! A/B Ba B/C B>A A>B Bf B/A B/C "
-                          "At A/B A>C C>A A>C C>A Ar A>C C>A"},
+        {"paxos_new_ballot", "Aa A>C C>A A>C C/A A! A/B Ba B/C B>A A>B Bf B/A B/C "
+                             "At A/B A>C C>A A>C C>A Ar A>C C>A"},
         /* As above, but A has the write in a new round and C has the write in the old
          * round, which is lower than B's. */
-        {RULE_SAME_ROUND,
+        {"paxos_same_round",
          "Aa A>C C>A A>C C/A A! A/B Ba B/C B>A A>B Bf B/A B/C At A/B A>C C>A A>C C>A A/C "
          "Ar A>C C>A A/C A/B B! Ba B>C C>B B>C C>B B>C C>B"},
         /* A never had the key, B has deleted the key, and C still has the key. */
-        {RULE_LAST_DELETION, "Ba B>A B>C A>B C>B B>A B>C A>B C>B Bx B/A B>C C>B Bd Bf B/A B/C "
-                             "Aq A>B B>A A/C Cx C/B C>A A>C C>A A>C C>A A>C"},
+        {"paxos_last_deletion", "Ba B>A B>C A>B C>B B>A B>C A>B C>B Bx B/A B>C C>B Bd Bf B/A B/C "
+                                "Aq A>B B>A A/C Cx C/B C>A A>C C>A A>C C>A A>C"},
         /* B preempts A and continues without A's write. */
-        {RULE_ANCESTRY, "A. Aa A>B B>A A/B A/C Ba B>C C>B B>C C>B"},
-        {RULE_IN_DOUBT, "A. Aa A>B B>A A/B A/C Ba B>C C>B B>C C>B"},
+        {"paxos_ancestry", "A. Aa A>B B>A A/B A/C Ba B>C C>B B>C C>B"},
+        {"paxos_in_doubt", "A. Aa A>B B>A A/B A/C Ba B>C C>B B>C C>B"},
         /* B continues from A's write, which A has sent to nobody. */
-        {RULE_IN_DOUBT, "A. Ak Aa A>B B>A A/B A/C Ba B/C B>A A>B B>A A>B"},
+        {"paxos_in_doubt", "A. Ak Aa A>B B>A A/B A/C Ba B/C B>A A>B B>A A>B"},
         /* A finds its own write when it acquires the hash slot again, and restarts before
          * another member has the write. */
-        {RULE_ANCESTRY_CHOSEN, "Aa A>B B>A Af A/B A/C Bt B/C B>A A/B A/C B! Aw Af A>C C>A "
-                               "Af A/B A/C A! Ba B/A B>C C>B B>C C>B"},
+        {"paxos_ancestry_chosen", "Aa A>B B>A Af A/B A/C Bt B/C B>A A/B A/C B! Aw Af A>C C>A "
+                                  "Af A/B A/C A! Ba B/A B>C C>B B>C C>B"},
         /* A misses B's whole round. B has restarted, and so repeats nothing when A reconnects. */
-        {RULE_REACQUIRES, "A. Aa A>B A>C B>A C>A A>B A>C B>A C>A Ba Bf B>C C>B B>C C>B B/A B! "
-                          "A~B Aw Aa"},
+        {"paxos_reacquires", "A. Aa A>B A>C B>A C>A A>B A>C B>A C>A Ba Bf B>C C>B B>C C>B B/A B! "
+                             "A~B Aw Aa"},
         /* B has a majority with C, but waits for A, which has a pending write. */
-        {RULE_RIVALS, "AT A. Ak Aa A>C C>A A/B A/C Ba Bf B>C C>B B>C C>B"},
+        {"paxos_rivals", "AT A. Ak Aa A>C C>A A/B A/C Ba Bf B>C C>B B>C C>B"},
     };
 
     (void)state;
     for (size_t i = 0; i < sizeof schedules / sizeof *schedules; i++) {
-        const char *problem = rig_run_scripted(schedules[i].schedule, PAXOS_RULE_NONE);
+        const char *problem = rig_run_scripted(schedules[i].schedule, NULL);
         if (problem != NULL) fail_msg("story %zu: %s", i, problem);
         if (rig_run_scripted(schedules[i].schedule, schedules[i].rule) == NULL)
             fail_msg("story %zu ends well without its rule", i);

@@ -68,7 +68,7 @@ struct rig {
     /* The members before and after the membership change. */
     struct server_id old_members[RIG_MEMBERS], new_members[RIG_MEMBERS];
     uint32_t n_new_members, epoch;
-    enum paxos_rule disabled_rule;
+    const char *mutant;
     bool is_scripted;
     bool has_turns;
     bool forbids_unknown_outcome;
@@ -218,7 +218,7 @@ static bool is_member(const struct rig *r, const struct node *n)
 
 static void start_member(struct rig *r, struct node *n)
 {
-    struct paxos_config config = {.disabled_rule = r->disabled_rule};
+    struct paxos_config config = {.mutant = r->mutant};
 
     config.mem = &r->mem;
     config.self = n->id;
@@ -249,7 +249,7 @@ static void run_iteration(struct rig *r, struct node *n)
         *p = (struct packet){n->id.v - 1, m->to.v - 1, malloc(m->body.len), m->body.len};
         memcpy(p->at, m->body.at, m->body.len);
     }
-    if (r->disabled_rule == PAXOS_RULE_NONE) paxos_check_invariants(n->core);
+    if (r->mutant == NULL) paxos_check_invariants(n->core);
 }
 
 static void sync_log(struct rig *r, struct node *n)
@@ -541,13 +541,13 @@ static const char *heal_and_read_keys(struct rig *r)
     return "a call has no end";
 }
 
-static struct rig *rig_new(uint64_t seed, enum paxos_rule disabled_rule, bool is_scripted)
+static struct rig *rig_new(uint64_t seed, const char *mutant, bool is_scripted)
 {
     struct rig *r = calloc(1, sizeof *r);
 
     r->mem = mem_for_test();
     r->prng = prng_seed(seed);
-    r->disabled_rule = disabled_rule;
+    r->mutant = mutant;
     r->is_scripted = is_scripted;
     r->has_turns = !is_scripted && seed % 2 == 0;
     r->time.ns = NS_PER_SEC;
@@ -585,9 +585,9 @@ static const char *rig_check_and_free(struct rig *r)
     return problem;
 }
 
-const char *rig_run_random(uint64_t seed, enum paxos_rule disabled_rule)
+const char *rig_run_random(uint64_t seed, const char *mutant)
 {
-    struct rig *r = rig_new(seed, disabled_rule, false);
+    struct rig *r = rig_new(seed, mutant, false);
 
     for (; r->step < 1500; r->step++)
         run_random_action(r);
@@ -660,9 +660,9 @@ static void run_scripted_step(struct rig *r, uint32_t member, char op, uint32_t 
     }
 }
 
-const char *rig_run_scripted(const char *schedule, enum paxos_rule disabled_rule)
+const char *rig_run_scripted(const char *schedule, const char *mutant)
 {
-    struct rig *r = rig_new(1, disabled_rule, true);
+    struct rig *r = rig_new(1, mutant, true);
 
     for (const char *at = schedule; *at != 0; at += *at == ' ') {
         const uint32_t member = (uint32_t)(*at++ - 'A');

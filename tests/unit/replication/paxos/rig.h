@@ -22,7 +22,7 @@ enum {
 
 /* Runs the random schedule for `seed`. Returns a description of the violation, or NULL if there was
  * none. */
-const char *rig_run_random(uint64_t seed, enum paxos_rule disabled_rule);
+const char *rig_run_random(uint64_t seed, const char *mutant);
 
 /* Like rig_run_random(), but runs the scripted schedule `schedule` and then ends all faults. The
  * members are A to D, and the steps are:
@@ -42,4 +42,4 @@ const char *rig_run_random(uint64_t seed, enum paxos_rule disabled_rule);
  *      A. Ak      The run fails if an outcome stays unknown, or if a write is discarded.
  *      Af         A syncs its log.
  *      As         A starts the sweep that allows epoch 3. */
-const char *rig_run_scripted(const char *schedule, enum paxos_rule disabled_rule);
+const char *rig_run_scripted(const char *schedule, const char *mutant);

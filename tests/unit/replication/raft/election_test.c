@@ -25,7 +25,7 @@ static void R1_vote_requests_wait_until_own_vote_is_durable(void **state)
     for (int mutant = 0; mutant < 2; mutant++) {
         struct rig rig;
         struct raft_settings s = rig_settings();
-        s.bug_vote_before_durable = mutant == 1;
+        s.mutant = mutant == 1 ? "vote_before_durable" : NULL;
         rig_open(&rig, 1, s, (struct raft_start){.config = rig_voters(3)});
         become_candidate(&rig);
         assert_true(rig.out.write_state);

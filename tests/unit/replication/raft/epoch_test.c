@@ -50,7 +50,7 @@ static void new_epoch_has_no_election_before_forced_failover(void **state)
     for (int mutant = 0; mutant < 2; mutant++) {
         struct rig rig;
         struct raft_settings s = rig_settings();
-        s.bug_epoch_elects = mutant == 1;
+        s.mutant = mutant == 1 ? "epoch_elects" : NULL;
         rig_open(&rig, 1, s, (struct raft_start){.config = rig_voters(3)});
         rig_recv_append(&rig, 2, 1, 0, 0, TERMS(1), 1);
         rig_complete_writes(&rig);

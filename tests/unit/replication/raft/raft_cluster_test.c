@@ -135,18 +135,18 @@ static void assert_mutant_caught(struct raft_settings settings)
     {                                                                                              \
         struct raft_settings s = default_settings();                                               \
         (void)state;                                                                               \
-        s.name = true;                                                                             \
+        s.mutant = #name;                                                                          \
         assert_mutant_caught(s);                                                                   \
     }
 
-MUTANT(bug_commit_quorum_one_short)
-MUTANT(bug_vote_before_durable)
-MUTANT(bug_stale_read_round)
-MUTANT(bug_lease_through_transfer)
-MUTANT(bug_snapshot_drops_config)
-MUTANT(bug_vote_shorter_log)
-MUTANT(bug_ack_before_durable)
-MUTANT(bug_no_truncate)
+MUTANT(commit_quorum_one_short)
+MUTANT(vote_before_durable)
+MUTANT(stale_read_round)
+MUTANT(lease_through_transfer)
+MUTANT(snapshot_drops_config)
+MUTANT(vote_shorter_log)
+MUTANT(ack_before_durable)
+MUTANT(no_truncate)
 
 int main(void)
 {
@@ -154,14 +154,14 @@ int main(void)
         cmocka_unit_test(clusters_stay_safe_and_recover_under_faults),
         cmocka_unit_test(R25_cluster_stays_safe_with_unequal_clock_rates),
         cmocka_unit_test(R43_cluster_makes_progress_on_lossy_network),
-        cmocka_unit_test(bug_commit_quorum_one_short_is_caught),
-        cmocka_unit_test(bug_vote_before_durable_is_caught),
-        cmocka_unit_test(bug_stale_read_round_is_caught),
-        cmocka_unit_test(bug_lease_through_transfer_is_caught),
-        cmocka_unit_test(bug_snapshot_drops_config_is_caught),
-        cmocka_unit_test(bug_vote_shorter_log_is_caught),
-        cmocka_unit_test(bug_ack_before_durable_is_caught),
-        cmocka_unit_test(bug_no_truncate_is_caught),
+        cmocka_unit_test(commit_quorum_one_short_is_caught),
+        cmocka_unit_test(vote_before_durable_is_caught),
+        cmocka_unit_test(stale_read_round_is_caught),
+        cmocka_unit_test(lease_through_transfer_is_caught),
+        cmocka_unit_test(snapshot_drops_config_is_caught),
+        cmocka_unit_test(vote_shorter_log_is_caught),
+        cmocka_unit_test(ack_before_durable_is_caught),
+        cmocka_unit_test(no_truncate_is_caught),
     };
     /* RAFT_SEEDS=n runs n seeds of the random test and skips the other tests. RAFT_SEED=n
      * selects one seed. */

@@ -296,7 +296,7 @@ static void s5_4_2_old_term_entries_are_not_committed_by_counting(void **state)
     for (int mutant = 0; mutant < 2; mutant++) {
         struct rig rig;
         struct raft_settings s = rig_settings();
-        s.bug_commit_old_term = mutant == 1;
+        s.mutant = mutant == 1 ? "commit_old_term" : NULL;
         rig_open(&rig, 1, s, (struct raft_start){.state = {.term = {3}}, .config = rig_voters(5)});
         rig_restore_entries(&rig, TERMS(1, 2));
         rig_elect(&rig);
@@ -336,7 +336,7 @@ static void s6_joint_config_needs_both_majorities(void **state)
         struct rig rig;
         struct raft_settings s = rig_settings();
         struct raft_config next = rig_voters(1);
-        s.bug_joint_one_majority = mutant == 1;
+        s.mutant = mutant == 1 ? "joint_one_majority" : NULL;
         rig_open(&rig, 1, s, (struct raft_start){.config = rig_voters(3)});
         rig_end_iteration(&rig);
         rig_become_ready_leader(&rig);

@@ -7,6 +7,7 @@
 #include <string.h>
 
 #include "base/hash.h"
+#include "base/mutation.h"
 #include "mem_test_alloc.h"
 #include "replication/raft/raft_state.h"
 
@@ -158,7 +159,8 @@ static void check_commit(struct world *w, uint32_t id, uint64_t commit)
         if (e.kind == RAFT_CONFIG && w->committed_config[i].n_old > 0) w->joint_configs++;
     }
     if (commit < n->applied) REPORT_VIOLATION(w, "n%u: commit went back", id);
-    if (n->raft->counts.data_losses_detected > 0 && !w->settings.bug_ack_before_durable)
+    if (n->raft->counts.data_losses_detected > 0 &&
+        !IS_MUTANT(w->settings.mutant, ack_before_durable))
         REPORT_VIOLATION(w, "n%u: a peer that lost nothing is said to have", id);
 }
 

@@ -12,7 +12,7 @@ static void R53_reply_to_older_round_does_not_confirm_read(void **state)
     for (int mutant = 0; mutant < 2; mutant++) {
         struct rig rig;
         struct raft_settings s = rig_settings();
-        s.bug_stale_read_round = mutant == 1;
+        s.mutant = mutant == 1 ? "stale_read_round" : NULL;
         rig_open(&rig, 1, s, (struct raft_start){.config = rig_voters(3)});
         rig_become_ready_leader(&rig);
         rig_tick_after(&rig, 100 * NS_PER_MS);
@@ -160,7 +160,7 @@ static void R59_leadership_transfer_revokes_lease(void **state)
     for (int mutant = 0; mutant < 2; mutant++) {
         struct rig rig;
         struct raft_settings s = rig_settings();
-        s.bug_lease_through_transfer = mutant == 1;
+        s.mutant = mutant == 1 ? "lease_through_transfer" : NULL;
         rig_open(&rig, 1, s, (struct raft_start){.config = rig_voters(3)});
         rig_become_ready_leader(&rig);
         raft_request_read(rig.raft, RAFT_READ_LEASE, rig.now);

@@ -323,7 +323,7 @@ static void R75_snapshot_installs_config_and_retains_newer_one(void **state)
         struct rig rig;
         struct raft_settings s = rig_settings();
         struct raft_config four = rig_voters(4), five = rig_voters(5);
-        s.bug_snapshot_drops_config = mutant == 1;
+        s.mutant = mutant == 1 ? "snapshot_drops_config" : NULL;
         rig_open(&rig, 1, s, (struct raft_start){.config = rig_voters(3)});
         rig_recv_append(&rig, 2, 1, 0, 0, NO_ENTRIES, 0);
         rig_step(&rig,
@@ -457,7 +457,7 @@ static void R102_follower_is_excluded_from_quorum_until_repaired(void **state)
     for (int mutant = 0; mutant < 2; mutant++) {
         struct rig rig;
         struct raft_settings s = rig_settings();
-        s.bug_unrepaired_counts = mutant == 1;
+        s.mutant = mutant == 1 ? "doubtful_counts" : NULL;
         rig_open(&rig, 1, s, (struct raft_start){.config = rig_voters(3)});
         rig_become_ready_leader(&rig);
         ack_needing_repair(&rig, 2, 0, rig.raft->read.round);

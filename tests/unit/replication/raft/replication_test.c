@@ -99,7 +99,7 @@ static void ack_waits_for_disk_but_heartbeat_reply_does_not(void **state)
     assert_true(rig.out.msgs[1].after_write_seq > 0);
     rig_close(&rig);
 
-    s.bug_ack_before_durable = true;
+    s.mutant = "ack_before_durable";
     rig_open(&rig, 1, s, (struct raft_start){.config = rig_voters(3)});
     rig_recv_append(&rig, 2, 1, 0, 0, NO_ENTRIES, 0);
     rig_complete_writes(&rig);
@@ -393,7 +393,7 @@ static void R47_follower_behind_compacted_log_gets_snapshot(void **state)
 static void open_leader_and_compact_at_10(struct rig *rig, bool past_followers)
 {
     rig_open_voter(rig, 1, 3);
-    rig->raft->settings.bug_compact_past_followers = past_followers;
+    rig->raft->settings.mutant = past_followers ? "cut_past_followers" : NULL;
     rig_elect(rig);
     for (uint32_t i = 0; i < 9; i++)
         rig_propose(rig, "a");

@@ -58,7 +58,7 @@ static void P7_ack_one_waits_for_one_follower(void **state)
     for (int mutant = 0; mutant < 2; mutant++) {
         struct rig rig;
         struct raft_settings s = rig_settings();
-        s.bug_ack_counts_self = mutant == 1;
+        s.mutant = mutant == 1 ? "ack_counts_self" : NULL;
         rig_open(&rig, 1, s, (struct raft_start){.config = config_with_rules(3, ack_one)});
         rig_end_iteration(&rig);
         rig_become_ready_leader(&rig);
@@ -335,7 +335,7 @@ static void P2_election_quorum_intersects_small_commit_quorum(void **state)
         struct raft_settings s = rig_settings();
         const struct raft_rules rules = {
             .replies_before_commit = true, .ack = 1, .commit_quorum = 2};
-        s.bug_elect_majority = mutant == 1;
+        s.mutant = mutant == 1 ? "elect_majority" : NULL;
         rig_open(&rig, 1, s, (struct raft_start){.config = config_with_rules(5, rules)});
         rig_end_iteration(&rig);
         rig_tick_after(&rig, 3 * NS_PER_SEC);
@@ -382,7 +382,7 @@ static void P12_longer_log_with_older_term_gets_no_vote(void **state)
     for (int mutant = 0; mutant < 2; mutant++) {
         struct rig rig;
         struct raft_settings s = rig_settings();
-        s.bug_vote_bare_index = mutant == 1;
+        s.mutant = mutant == 1 ? "vote_bare_index" : NULL;
         rig_open(&rig, 1, s, (struct raft_start){.config = config_with_rules(3, ack_async)});
         rig_restore_entries(&rig, TERMS(1, 1, 3));
         raft_finish_restore(rig.raft);

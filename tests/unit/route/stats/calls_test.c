@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Tests the per-command statistics and the slow log (route/stats/calls.h). A "call" is
+/* Tests the per-command statistics and the slow log (route/calls.h). A "call" is
  * one execution of a command. */
 #include "server/stub_server.h"
 

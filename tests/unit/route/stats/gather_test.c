@@ -7,7 +7,8 @@
 #include <stdlib.h>
 
 #include "mem_test_alloc.h"
-#include "route/reshard/reroute.h"
+#include "route/request/reroute.h"
+#include "route/request/task.h"
 #include "server/module_states.h"
 #include "unit.h"
 

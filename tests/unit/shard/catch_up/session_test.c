@@ -374,7 +374,7 @@ static void failed_verification_falls_back_to_full_snapshot(void **state)
     struct shard_world *w = create_shard_with_lagging_replica(2, &leader, &lagging);
     (void)state;
 
-    w->replicas[leader].shard->config.bug_range_same = true;
+    w->replicas[leader].shard->config.mutant = "snapshot_range_same";
     reconnect_and_expect_snapshot(w, lagging);
     assert_int_equal(w->replicas[lagging].counts.snapshot_fallbacks, 1);
     assert_true(w->replicas[lagging].counts.snapshot_bytes_received > KEYS * VALUE);

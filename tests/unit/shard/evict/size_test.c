@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Tests that a wrong data size is counted again. */
 #include "shard/evict/limit.h"
-#include "shard/repair.h"
+#include "shard/replica/repair.h"
 #include "shard/shard_world.h"
 #include "store/disk/record.h"
 

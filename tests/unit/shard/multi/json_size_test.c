@@ -6,7 +6,7 @@
 #include <stdlib.h>
 
 #include "base/prng.h"
-#include "shard/multi/json/site_json.h"
+#include "shard/multi/site_json.h"
 #include "shard/shard_world.h"
 
 enum { ELEMENT_BYTES_MAX = 150, INSERTS = 2000 };

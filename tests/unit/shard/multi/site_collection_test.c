@@ -11,7 +11,7 @@
 #include "mem_test_alloc.h"
 #include "meta/meta.h"
 #include "shard/multi/site.h"
-#include "shard/reshard/logical/source.h"
+#include "shard/reshard/source_state.h"
 #include "shard/shard_world.h"
 
 static struct shard_world *three_sites_with_conflict_policy(enum policy_conflict conflict)
@@ -351,8 +351,7 @@ static void state_transfer_outdates_the_copy_of_a_resharding(void **state)
     struct shard_world *w = three_crdt_sites();
     struct shard *receiver = w->replicas[3].shard;
     static const struct meta meta = {.reshard.phase = RESHARD_COPYING};
-    struct logical_source copy = {.current_index = {1}};
-    struct reshard_source source = {.logical = &copy};
+    struct reshard_source source = {.current_index = {1}};
     (void)state;
 
     settle_and_partition_sites(w, true);
@@ -362,7 +361,7 @@ static void state_transfer_outdates_the_copy_of_a_resharding(void **state)
     settle_and_partition_sites(w, false);
     receiver->reshard.source = NULL;
     assert_true(w->replicas[3].counts.snapshots_installed > 0);
-    assert_int_equal(copy.current_index.v, 0);
+    assert_int_equal(source.current_index.v, 0);
     shards_free(w);
 }
 

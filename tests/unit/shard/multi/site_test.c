@@ -6,10 +6,10 @@
 
 #include "data/backup_format.h"
 #include "shard/evict/limit.h"
+#include "shard/multi/replication/site_rejoin.h"
 #include "shard/multi/site.h"
-#include "shard/multi/site_rejoin.h"
 #include "shard/shard_world.h"
-#include "store/disk/export.h"
+#include "store/readers/export.h"
 
 static struct policy policy_of(enum policy_conflict conflict)
 {

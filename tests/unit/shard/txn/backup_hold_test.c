@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Tests how a shard pauses cross-shard transactions for a backup
- * (shard/txn/backup_hold.c). The pause ensures that a backup of several shards contains
+ * (shard/replica/backup_hold.c). The pause ensures that a backup of several shards contains
  * each transaction completely or not at all. */
-#include "shard/txn/backup_hold.h"
+#include "shard/replica/backup_hold.h"
 
 #include "data/backup_format.h"
 #include "mem_test_alloc.h"

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Tests that a planned leader transfer keeps the remaining time of each lock, and never
- * ends a lock early (shard/txn/lock_handoff.c). */
+ * ends a lock early (shard/replica/lock_handoff.c). */
 #include "shard/shard_world.h"
 
 #include <stdio.h>

@@ -2,9 +2,9 @@
 /* Tests a shard's role as participant in the two-phase commit of a cross-shard
  * transaction (shard/txn/txn.h). A "claim" is a transaction's lock on a key. T numbers
  * are those of tests/model/txn/rules.py. */
-#include "shard/corruption.h"
+#include "shard/replica/corruption.h"
 #include "shard/shard_world.h"
-#include "shard/time/entry_time.h"
+#include "shard/txn/entry_time.h"
 #include "shard/txn/reservation.h"
 #include "store/disk/record.h"
 

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Copies the sample records between in-memory engines, with unreadable ranges and failed jobs. */
-#include "store/disk/engine_copy.h"
+#include "store/salvage/engine_copy.h"
 
 #include "unit.h"
 

@@ -12,8 +12,8 @@
 #include "data/multi/siblings.h"
 #include "mem_test_alloc.h"
 #include "resp/reply.h"
-#include "store/disk/export.h"
 #include "store/disk/kv_memory.h"
+#include "store/readers/export.h"
 
 enum { ARGS_MAX = 16, CHUNK_BYTES = 3000, LARGE_BYTES = 2 * STORE_PIECE_BYTES + 5 };
 

@@ -5,8 +5,8 @@
 #include "unit.h"
 
 #include "base/prng.h"
-#include "store/disk/engine_copy.h"
 #include "store/lost_ranges.h"
+#include "store/salvage/engine_copy.h"
 
 /* Round 0 has more than 2 MB, so the RocksDB engine ingests that round as a table file. */
 enum { VALUE_BYTES_MAX = 1200, SHARDS = 2, OBSOLETE_RECORDS = 50, CHANGED_PART = 23 };

@@ -352,15 +352,15 @@ static void each_law_catches_a_mutant(void **state)
     static const struct {
         uint32_t law;
         const char *family, *command;
-        struct site_bugs bug;
+        const char *name;
     } mutants[] = {
-        {1, "hyperloglog", "PFADD", {.ignores_rules = true}},
-        {2, "list", "RPUSH", {.shares_positions = true}},
-        {3, "list", "COPY", {.doubles_copies = true}},
-        {2, "array", "JSON.SET", {.doubles_copies = true}},
-        {4, "types", "HSETEX", {.keeps_hidden_types = true}},
-        {5, "stream", "XTRIM", {.stream_returns = true}},
-        {6, "set", "SREM", {.hides_deletes = true}},
+        {1, "hyperloglog", "PFADD", "site_ignores_rules"},
+        {2, "list", "RPUSH", "site_shares_positions"},
+        {3, "list", "COPY", "site_doubles_copies"},
+        {2, "array", "JSON.SET", "site_doubles_copies"},
+        {4, "types", "HSETEX", "site_keeps_hidden_types"},
+        {5, "stream", "XTRIM", "site_stream_returns"},
+        {6, "set", "SREM", "site_hides_deletes"},
     };
     (void)state;
 
@@ -372,7 +372,7 @@ static void each_law_catches_a_mutant(void **state)
         search_pairs(&s);
         assert_int_equal(s.n_violations[mutants[i].law], 0);
         s = plain;
-        s.run.bugs = mutants[i].bug;
+        s.run.mutant = mutants[i].name;
         search_pairs(&s);
         assert_int_not_equal(s.n_violations[mutants[i].law], 0);
     }

@@ -428,7 +428,7 @@ static struct batch new_batch(struct history *histories, uint32_t n,
                             .world = new_world(n_replicas, histories, options->feature_level)};
 
     for (uint32_t id = 1; id <= n_replicas; id++)
-        b.world->replicas[id].shard->config.site_bugs = options->bugs;
+        b.world->replicas[id].shard->config.mutant = options->mutant;
     return b;
 }
 

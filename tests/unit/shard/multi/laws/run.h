@@ -2,7 +2,6 @@
 /* Runs histories, both concurrently and in every serial order, and records what clients see. */
 #pragma once
 
-#include "shard/bugs.h"
 #include "shard/multi/laws/history.h"
 
 /* If true, edits store strings of any length in chunks (data/multi/extents.h). */
@@ -10,7 +9,7 @@ extern bool chunks_all_strings;
 
 struct run_options {
     uint32_t feature_level; /* 0 means the highest. */
-    struct site_bugs bugs;  /* The serial reference has none. */
+    const char *mutant;     /* The serial reference has none. */
 };
 
 /* Runs `n` histories that have the same rule and schedule, on different keys of one new cluster. */

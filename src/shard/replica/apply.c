@@ -24,6 +24,7 @@
 #include "base/coroutine.h"
 #include "base/minmax.h"
 #include "base/mutation.h"
+#include "base/unwind.h"
 #include "shard/evict/access.h"
 #include "shard/quiet_entries.h"
 #include "shard/replica/corruption.h"

@@ -31,12 +31,13 @@ struct large_request {
     struct buf arrays, strings;
     steps_fn *evaluate;
     bool may_write_now, was_mirror;
-    bool has_caller;         /* The current step runs within a call by the request's owner. */
-    struct term leader_term; /* 0 for a read on a follower. */
-    bool has_steps;          /* The evaluation did not end in its first step. */
-    bool awaits_retry;       /* All commands have run. */
-    uint32_t n_iterations;   /* The iterations that have passed since `awaits_retry` was set. */
-    uint64_t awaited_fetch;  /* The tag of the fetch that the evaluation waits for, or 0. */
+    bool has_caller;          /* The current step runs within a call by the request's owner. */
+    uint64_t maxmemory_bytes; /* The limit under which the request was admitted. */
+    struct term leader_term;  /* 0 for a read on a follower. */
+    bool has_steps;           /* The evaluation did not end in its first step. */
+    bool awaits_retry;        /* All commands have run. */
+    uint32_t n_iterations;    /* The iterations that have passed since `awaits_retry` was set. */
+    uint64_t awaited_fetch;   /* The tag of the fetch that the evaluation waits for, or 0. */
     struct instant awaits_since;
     bool has_deferred_job; /* The shard's storage job has ended, with `job_error`. */
     int job_error;
@@ -199,6 +200,7 @@ static struct large_request *large_request_new(struct shard *s, const struct sha
     r->events = event_collector_new(mem);
     if (s->config.notifications != NULL) r->events.flags = s->config.notifications->events.flags;
     r->was_mirror = s->evict.options.is_mirror;
+    r->maxmemory_bytes = s->evict.options.maxmemory_bytes;
     r->leader_term = s->leader_term;
     r->q = *q;
     r->q.borrowed_block = NULL;
@@ -405,6 +407,7 @@ static bool is_still_valid(const struct shard *s, const struct large_request *r)
 static bool may_complete(struct shard *s, const struct large_request *r)
 {
     return is_still_valid(s, r) && !s->is_withheld && s->evict.options.is_mirror == r->was_mirror &&
+           s->evict.options.maxmemory_bytes == r->maxmemory_bytes &&
            reshard_refusal(s, &r->q) == SHARD_ACCEPTED &&
            (!r->may_write_now || raft_may_propose(s->raft) == RAFT_PROPOSED) &&
            (!HAS_HOOK(s, resume_request) || s->mode->hooks.resume_request(s));

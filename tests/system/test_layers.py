@@ -13,7 +13,7 @@ TREE = {
     "route/route.h": "",
     "shard/shard.h": "void mid_run(void);\n",
     "shard/shard_state.h": "",
-    "shard/replica/shard.c": "/* mid_run() */\nvoid shard_run(struct shard *s)\n{\n    s->mid_run();\n}\n",
+    "shard/run.c": "/* mid_run() */\nvoid shard_run(struct shard *s)\n{\n    s->mid_run();\n}\n",
     "shard/mid/mid.c": "void mid_run(void)\n{\n    shard_run(0);\n}\n",
     "shard/mid/mid.h": "",
     "shard/paxos/top.h": '#include "shard/mid/mid.h"\n',
@@ -37,14 +37,14 @@ def test_layered_tree_passes(tmp_path):
 
 
 @pytest.mark.parametrize("name, text, expected", [
-    ("shard/replica/shard.c", '#include "route/route.h"\n', "route is not below shard"),
+    ("shard/run.c", '#include "route/route.h"\n', "route is not below shard"),
     ("host/loop.c", '#include "shard/shard_state.h"\n', "it is private to shard"),
     ("shard/shard.h", '#include "shard/mid/mid.h"\n', "closes the cycle"),
     ("shard/shard.h", '#include "shard/paxos/top.h"\n', "closes the cycle"),
     ("shard/other.c", "void other(void)\n{\n    mid_run();\n}\n", "closes the cycle"),
     ("route/route.h", '#include "shard/shard.h"\n', "shard.h: reaches 9 of 12 C files"),
     ("route/part0.c", "bool a = p->mode == MODE_PAXOS;\n", "depends on one mode"),
-    ("shard/replica/shard.c", "bool a = s->site != NULL;\n", "depends on one mode"),
+    ("shard/run.c", "bool a = s->site != NULL;\n", "depends on one mode"),
 ])
 def test_violation_is_reported(tmp_path, name, text, expected):
     result = check(tmp_path, {name: text})

@@ -62,6 +62,7 @@ static void read_fragment(struct fragment_scan *scan, struct buf *out)
         buf_put(out, scan->rest.at, len);
         scan->rest = (struct bytes){scan->rest.at + len, scan->rest.len - len};
     }
+    scan->last_place = scan->at.place;
     scan->has_begun = true;
     scan->has_record = scan->rest.len > 0;
     scan->at.nth++;
@@ -83,7 +84,7 @@ static bool read_range(struct fragment_scan *scan, uint32_t range_bytes, struct 
  * encoding. */
 static struct range_position choose_range_end(struct fragment_scan *scan)
 {
-    const uint64_t last = scan->at.place;
+    const uint64_t last = scan->last_place;
 
     if (!has_fragment(scan) || scan->at.place == last) return scan->at;
     const int shift = 63 - __builtin_clzll(last ^ scan->at.place);

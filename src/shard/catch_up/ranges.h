@@ -53,6 +53,7 @@ struct range_position {
 struct fragment_scan {
     struct record_source source;
     struct range_position at; /* The position of the next fragment. */
+    uint64_t last_place;      /* The place of the fragment that was read last. */
     struct bytes rest;        /* The part of the current record that is not read yet. */
     bool has_record, has_begun, has_ended, is_paused;
     uint64_t work;

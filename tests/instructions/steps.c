@@ -5,6 +5,7 @@
  *
  * Each message on the standard input has a u8 action, a u32 length and that many bytes. The program
  * answers a request with a u32 length and the replies. */
+#include <malloc.h>
 #include <stdlib.h>
 #include <sys/wait.h>
 #include <unistd.h>
@@ -132,6 +133,8 @@ int main(int argc, char **argv)
     struct buf body = buf_new(&mem);
 
     check(argc == 2);
+    /* As in the server, realloc() does not copy a large block. */
+    (void)mallopt(M_MMAP_THRESHOLD, 128 << 10);
     divisor = (uint32_t)strtoul(argv[1], NULL, 10);
     memory_cluster_start(mem, WAL_SEGMENT_BYTES);
     struct memory_socket *client = memory_cluster_connect(0, false);

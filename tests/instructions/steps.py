@@ -70,10 +70,10 @@ class Servers:
         for old in self.directory.glob("out.*.1"):
             old.unlink()
         self.count(case, iteration)
-        report = subprocess.check_output(["callgrind_annotate", "--auto=no",
+        report = subprocess.check_output(["callgrind_annotate", "--auto=no", "--threshold=100",
                                           *self.directory.glob("out.*.1")], text=True)
         return "".join(f"\n{'':20}{n:>10} {name}" for n, name in
-                       re.findall(r"^ *([\d,]+) \(.*?\) +\S*:(\S+)", report, re.M)[:5])
+                       re.findall(r"^ *([\d,]+) \((?!100).*?\) +\S*:(\S+)", report, re.M)[:5])
 
     def close(self) -> None:
         self.process.communicate()

@@ -97,7 +97,7 @@ struct server_limits {
     /* Rate limit for sending snapshots, shared by all shards. 0 means unlimited. */
     uint64_t transfer_bytes_per_s;
     /* Units of MODE multi replication work per event loop iteration
-     * (shard/replica/site_budget.h). */
+     * (shard/replica/replica_budget.h). */
     uint32_t multi_work_max;
     /* The size of a range in a differential snapshot, and the size up to which a snapshot
      * is sent in full (shard/catch_up/ranges.h). */

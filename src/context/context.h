@@ -37,7 +37,7 @@
 #include "context/notice.h"
 #include "meta/meta.h"
 #include "shard/notifications.h"
-#include "shard/replica/site_budget.h"
+#include "shard/replica/replica_budget.h"
 #include "shard/types.h"
 #include "store/fetch.h"
 
@@ -237,7 +237,7 @@ struct server {
     struct store_read_cache read_cache;
     struct store_shared stores;
     struct shard_rate_limit transfer_rate;
-    struct site_budget site_budget;
+    struct replica_budget replica_budget;
     struct keyspace_stats_table keyspace_stats;
     struct shard_work_budget work;
     struct notifications notifications;

@@ -189,7 +189,7 @@ struct shard_config reconcile_shard_config(struct server *s, struct group_id gro
         .rate = &s->transfer_rate,
         .counts = &keyspace_stats_of_group(s, group)->shards,
         .work = &s->work,
-        .budget = &s->site_budget,
+        .budget = &s->replica_budget,
         .notifications = is_meta ? NULL : &s->notifications,
         .scripts = s->scripts,
         .meta = &s->meta,

@@ -109,7 +109,7 @@ void backlog_on_iteration(struct server *s)
      * always active. */
     for (const struct peer_conn *c = s->peer->active_first; c != NULL; c = c->active_next)
         collect_backlogged_groups(s, c, &groups);
-    site_budget_list_blocked(&s->site_budget, GROUPS_MAX, &groups);
+    replica_budget_list_blocked(&s->replica_budget, GROUPS_MAX, &groups);
     if (groups.len > 0) {
         postpone_timeouts(s, buf_bytes(&groups));
         if (s->config.feature_level >= META_FEATURE_SLOW_LINK)

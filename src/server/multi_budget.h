@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The server's part of the budget for MODE multi replication. See
- * shard/replica/site_budget.h. */
+ * shard/replica/replica_budget.h. */
 #pragma once
 
 #include "context/context.h"

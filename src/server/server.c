@@ -178,7 +178,7 @@ void server_free(struct server *s)
     heap_free(&s->group_state_timers);
     heap_free(&s->expiry_heap);
     free_all_groups(s);
-    coroutine_free(s->site_budget.spare_coroutine);
+    coroutine_free(s->replica_budget.spare_coroutine);
     store_shared_free(&s->stores);
     scrub_free(s);
     startup_free(s);

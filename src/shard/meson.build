@@ -71,7 +71,7 @@ core_sources += files(
     'multi/replication/site.c',
     'multi/site_admit.c',
     'multi/site_append.c',
-    'replica/site_budget.c',
+    'replica/replica_budget.c',
     'multi/site_cell.c',
     'multi/site_collection.c',
     'multi/replication/site_completeness.c',

@@ -56,7 +56,7 @@ struct shard_config {
     struct shard_rate_limit *rate;  /* Snapshot rate limit; NULL if unlimited. */
     struct shard_counts *counts;    /* Counters to update; may be NULL. */
     struct shard_work_budget *work; /* NULL if applying has no budget. */
-    struct site_budget *budget;     /* Shared by the server's MODE multi replicas. */
+    struct replica_budget *budget;  /* Shared by the server's MODE multi replicas. */
     /* Receives keyspace events and changed keys; may be NULL. */
     struct notifications *notifications;
     struct script_cache *scripts; /* The server's script cache. */

@@ -468,8 +468,8 @@ struct shard {
     uint8_t mode_column; /* A copy of mode->column, so that requests can check the mode quickly. */
 
     struct shard_steps steps;
-    /* The replica's links in the queue of struct site_budget. */
-    struct site_queue_link {
+    /* The replica's links in the queue of struct replica_budget. */
+    struct budget_queue_link {
         bool is_queued;
         struct shard *prev, *next;
     } queue_link;

@@ -30,7 +30,7 @@
 #include "base/coroutine.h"
 #include "shard/shard.h"
 
-/* The work that a command is charged for one unit of site_budget.h, for looking up a key, for
+/* The work that a command is charged for one unit of replica_budget.h, for looking up a key, for
  * reading a page of a collection, and for an effect. */
 enum {
     WORK_PER_UNIT = 32,

@@ -36,8 +36,8 @@
 #include "data/multi/stream_batch.h"
 #include "replication/multi/causal.h"
 #include "script/merge.h"
+#include "shard/replica/replica_budget.h"
 #include "shard/replica/shard_internal.h"
-#include "shard/replica/site_budget.h"
 #include "store/crdt_collections.h"
 #include "store/disk/cell_decoder.h"
 
@@ -75,7 +75,7 @@ struct site_remote {
     bool was_redelivered; /* The replication core has offered the entry being validated again. */
     bool has_malformed;
     struct buf bulk_writes;  /* The bulk writes that the validation has found, as effects. */
-    uint64_t buffered_bytes; /* This replica's part of site_budget.buffered_bytes. */
+    uint64_t buffered_bytes; /* This replica's part of replica_budget.buffered_bytes. */
 };
 
 /* Number of recent conflicts that a replica keeps for the CONFLICTS command. */
@@ -690,7 +690,7 @@ bool site_can_freeze_memtable(struct shard *s);
 /* Lets new entries into the memtable again, because no checkpoint is needed any more. */
 void site_cancel_freeze(struct shard *s);
 /* Merges effects from `rest`, a part of another replica's entry that will get the log
- * index s->next_entry.index. Stops after about `units` of work (site_budget.h), and returns the
+ * index s->next_entry.index. Stops after about `units` of work (replica_budget.h), and returns the
  * units spent. If `direct` is true, the changes go to the memtable. */
 uint64_t site_merge_remote_effects(struct shard *s, const struct stamp *stamp, struct cursor *rest,
                                    bool direct, uint64_t units);

@@ -4,7 +4,7 @@
  * and the pass that apply it in steps. This needs feature level 4.
  *
  * A collection is large if it exceeds the "threshold", which is the work of one step in
- * site_budget.h. The elements that the same entry has already removed count too.
+ * replica_budget.h. The elements that the same entry has already removed count too.
  *
  * A site that has concurrent writes to the collection declines the entry until its scan has
  * collected the survivors. So the entry still takes effect atomically, but later entries of the
@@ -35,7 +35,7 @@ enum {
     /* An entry loses its right to scan once other entries were refused this many times without that
      * entry being delivered again. The replication core may have discarded the entry. */
     SCAN_REFUSALS_MAX = 256,
-    SWEEP_UNITS = 100, /* The cost of one EFFECT_FREE_PAGES in units of site_budget.h. */
+    SWEEP_UNITS = 100, /* The cost of one EFFECT_FREE_PAGES in units of replica_budget.h. */
     /* Maximum size of a bulk write's meta. A step of its scan adds a varint. */
     META_BYTES_MAX = ITEM_META_MAX - VARINT_MAX,
 };
@@ -47,7 +47,7 @@ static struct cell_format site_cell_format(const struct shard *s)
 
 static uint64_t cells_per_step(const struct shard *s)
 {
-    return site_budget_step_units(s) / STEP_DIVISOR + 1;
+    return replica_budget_step_units(s) / STEP_DIVISOR + 1;
 }
 
 /* ---- effects ---- */
@@ -107,7 +107,7 @@ bool site_may_log_element(const struct shard *s, uint64_t n, uint64_t n_max)
 
 bool site_needs_bulk_write(struct shard *s, const struct crdt_collection *b, uint64_t count)
 {
-    const uint64_t threshold = site_budget_step_units(s);
+    const uint64_t threshold = replica_budget_step_units(s);
     const uint64_t units = crdt_collection_work_units(b, count);
 
     return units > threshold / SMALL_COLLECTION_DIVISOR && site_supports_merge_rules(s) &&
@@ -267,7 +267,7 @@ static bool try_acquire_scan(struct shard *s, struct dot dot)
 
 bool site_bulk_prepare(struct shard *s, struct dot entry, struct cursor writes)
 {
-    uint64_t budget = site_budget_step_units(s);
+    uint64_t budget = replica_budget_step_units(s);
     struct effect e;
 
     evaluation_flush_shared_entry(s);
@@ -275,10 +275,10 @@ bool site_bulk_prepare(struct shard *s, struct dot entry, struct cursor writes)
         if (!needs_scan(s, &e, &budget)) continue;
         const bool has_turn = try_acquire_scan(s, entry);
         if (has_turn) log_bulk_step(s, make_scan_step_effect(s, &e));
-        site_budget_spend(s, has_turn ? cells_per_step(s) : 1);
+        replica_budget_spend(s, has_turn ? cells_per_step(s) : 1);
         return false;
     }
-    site_budget_spend(s, site_budget_step_units(s) - budget);
+    replica_budget_spend(s, replica_budget_step_units(s) - budget);
     return true;
 }
 

@@ -506,7 +506,7 @@ bool site_collection_emit(struct shard *s, const struct effect *e, const struct 
      * new TTL replaces all earlier ones, including that extension. site_collection_creation_time()
      * handles the elements that remain. */
     if (e->kind == EFFECT_EXPIRY && visible_type != ITEM_STRING)
-        (void)site_restore_hidden(s, &sb, (uint32_t)site_budget_step_units(s));
+        (void)site_restore_hidden(s, &sb, (uint32_t)replica_budget_step_units(s));
     if (clears ? !e->emptied : overwrites && (is_new || type == ITEM_STRING))
         site_discard_hidden(s, &sb);
     const bool starts_empty = clears || (is_new && !keeps_expired_fields(s, &sb.crdt, type));

@@ -283,7 +283,7 @@ bool site_run_queued_restores(struct shard *s)
 {
     struct site *site = s->site;
     struct buf *queue = &site->to_restore;
-    uint32_t left = (uint32_t)site_budget_step_units(s);
+    uint32_t left = (uint32_t)replica_budget_step_units(s);
 
     if (queue->len == 0 && site->receiver == NULL && site->to_restore_after_transfer.len > 0)
         queue = &site->to_restore_after_transfer;

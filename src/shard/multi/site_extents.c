@@ -378,7 +378,7 @@ static const struct cell *peek_string(struct extent_write *w)
 /* Ends the step of a large request (steps.h) if a pass over `bytes` fills it. */
 static void charge_pass(struct extent_write *w, uint64_t bytes)
 {
-    coroutine_charge(w->s->config.mem, bytes / SITE_UNIT_BYTES * WORK_PER_UNIT);
+    coroutine_charge(w->s->config.mem, bytes / BUDGET_UNIT_BYTES * WORK_PER_UNIT);
 }
 
 /* Continues the extent list of the visible version. Returns false if the string must be copied. */

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Applies the entries that a site receives from other sites, within the server's budget
- * (site_budget.h). A site is one server's replica of a MODE multi shard.
+ * (replica_budget.h). A site is one server's replica of a MODE multi shard.
  *
  * An entry that needs more than one step is split over several event loop iterations:
  *
@@ -56,7 +56,7 @@ static enum validation_result validate_entry(struct shard *s, const struct causa
 {
     struct site_remote *r = &s->site->remote;
     const bool is_large = entry->block != NULL;
-    const uint64_t effects_max = is_large ? site_budget_step_units(s) * CHECKS_PER_UNIT
+    const uint64_t effects_max = is_large ? replica_budget_step_units(s) * CHECKS_PER_UNIT
                                           : UINT64_MAX;
     struct cursor in = entry_effects_cursor(entry->payload, NULL);
     enum effect_result got = EFFECT_OK;
@@ -74,7 +74,7 @@ static enum validation_result validate_entry(struct shard *s, const struct causa
     }
     store_finish_prefetch(s->store);
     end_validation(r);
-    if (is_large) site_budget_spend(s, n / CHECKS_PER_UNIT);
+    if (is_large) replica_budget_spend(s, n / CHECKS_PER_UNIT);
     if (n < effects_max && got != EFFECT_END) return VALIDATION_MALFORMED;
     if (n < effects_max &&
         (LIKELY(r->bulk_writes.len == 0) ||
@@ -105,7 +105,7 @@ static void apply_entry_step(struct shard *s, const struct stamp *stamp, uint64_
     struct site_remote *r = &s->site->remote;
     struct shard_reply_condition condition;
 
-    site_budget_spend(
+    replica_budget_spend(
         s, site_merge_remote_effects(s, stamp, &r->unmerged, r->writes_to_memtable, units));
     if (cursor_remaining(&r->unmerged) == 0) {
         r->unmerged.at = NULL;
@@ -138,13 +138,13 @@ static void begin_remote_entry(struct shard *s, const struct causal_entry *e)
         store_commit(s->store, raft_last_index(s->raft));
         site->memtable_index = s->next_entry.index;
     }
-    site_budget_spend(s, ENTRY_UNITS);
-    apply_entry_step(s, &e->stamp, site_budget_step_units(s));
+    replica_budget_spend(s, ENTRY_UNITS);
+    apply_entry_step(s, &e->stamp, replica_budget_step_units(s));
     if (!site_is_applying_entry(s)) return;
     causal_on_logged(site->causal, s->next_entry.index, &e->stamp);
     site->is_stamped = false;
     s->config.budget->n_split++;
-    site_budget_enqueue(s);
+    replica_budget_enqueue(s);
 }
 
 static void continue_remote_entry(struct shard *s, uint64_t units)
@@ -176,7 +176,7 @@ static bool can_accept_entry(const struct shard *s)
 {
     const struct site *site = s->site;
 
-    return site_can_append(s) && site_budget_has_space(s) &&
+    return site_can_append(s) && replica_budget_has_space(s) &&
            !site->remote.has_finished_split_entry && !fetch_delays_entries(s) &&
            s->steps.staged_index.v <= s->applied.v &&
            !(site->memtable_is_paused && site_memtable_is_ahead_of_wal(s));
@@ -185,7 +185,7 @@ static bool can_accept_entry(const struct shard *s)
 static bool decline_entry(struct shard *s)
 {
     s->site->remote.has_declined_entry = true;
-    site_budget_enqueue(s);
+    replica_budget_enqueue(s);
     return false;
 }
 
@@ -194,7 +194,7 @@ bool site_accept_remote_entry(void *ctx, const struct causal_entry *e)
     struct shard *s = ctx;
     struct site_remote *r = &s->site->remote;
 
-    if (!can_accept_entry(s) || !site_budget_allows_step(s)) return decline_entry(s);
+    if (!can_accept_entry(s) || !replica_budget_allows_step(s)) return decline_entry(s);
     /* One entry is validated at a time. Otherwise the entries of two writers would take
      * turns, and each would restart the validation of the other. */
     if (r->validating_block != NULL) {
@@ -243,9 +243,9 @@ void site_remote_apply_entries(struct shard *s)
 {
     struct site_remote *r = &s->site->remote;
 
-    while (site_remote_can_work(s) && site_budget_allows_step(s)) {
+    while (site_remote_can_work(s) && replica_budget_allows_step(s)) {
         if (site_is_applying_entry(s)) {
-            continue_remote_entry(s, site_budget_step_units(s));
+            continue_remote_entry(s, replica_budget_step_units(s));
         } else {
             r->has_declined_entry = r->was_redelivered = false;
             causal_deliver_buffered(s->site->causal);

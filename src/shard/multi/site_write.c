@@ -232,7 +232,7 @@ void site_emit_effect(struct shard *s, const struct effect *e)
     }
     /* The charge comes last, because the effect may point to data that other reads overwrite. */
     if (!s->next_entry.is_shared) {
-        const uint64_t units = (e->field.len + e->value.len) / SITE_UNIT_BYTES;
+        const uint64_t units = (e->field.len + e->value.len) / BUDGET_UNIT_BYTES;
         coroutine_charge(s->config.mem, WORK_ELEMENT + units * WORK_PER_UNIT);
     }
 }
@@ -275,7 +275,7 @@ enum { ELEMENT_UNITS = 4 }; /* An element is stored in two B+trees. */
 
 static uint64_t units_spent(const struct effect_reader *r)
 {
-    return r->effect_units + (uint64_t)(r->in->at - r->start) / SITE_UNIT_BYTES;
+    return r->effect_units + (uint64_t)(r->in->at - r->start) / BUDGET_UNIT_BYTES;
 }
 
 static bool has_next_effect(const struct effect_reader *r)
@@ -672,7 +672,7 @@ uint64_t site_replay_for_transfer(struct shard *s, const struct raft_entry *entr
         const struct merge_context j = {.s = s, .is_replay = true, .writes_to_memtable = true};
         while (effect_decode(&in, &e) == EFFECT_OK)
             if ((e.flags & EFFECT_SYSTEM) != 0) merge_system_effect(&j, entry->index, &e, NULL);
-        return entry->payload.len / SITE_UNIT_BYTES;
+        return entry->payload.len / BUDGET_UNIT_BYTES;
     }
     const bool ok = stamp_decode(meta, &site->stamp_deltas, &stamp);
     check(ok);

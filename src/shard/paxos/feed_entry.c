@@ -6,13 +6,13 @@
 #include "base/hash.h"
 #include "base/mutation.h"
 #include "shard/paxos/acceptor.h"
-#include "shard/replica/site_budget.h"
+#include "shard/replica/replica_budget.h"
 #include "store/corruption.h"
 
 enum {
     START_INDEX = 1, /* A new replica's log begins after this index. */
     /* The limits of one entry. A log entry or an effect is 1 unit of work, and a key KEY_WORK. One
-     * unit of the server's budget (site_budget.h) allows WORK_PER_BUDGET units. */
+     * unit of the server's budget (replica_budget.h) allows WORK_PER_BUDGET units. */
     WORK_PER_BUDGET = 8,
     KEY_WORK = 4,
     ENTRY_BYTES = 1 << 20,

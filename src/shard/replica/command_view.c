@@ -15,8 +15,8 @@
 #include "shard/replica/absent_keys.h"
 #include "shard/replica/corruption.h"
 #include "shard/replica/fetch.h"
+#include "shard/replica/replica_budget.h"
 #include "shard/replica/shard_internal.h"
-#include "shard/replica/site_budget.h"
 #include "shard/reshard/hooks.h"
 #include "shard/txn/entry_time.h"
 #include "store/readers/verification.h"
@@ -424,7 +424,7 @@ static void view_read(void *ctx, struct bytes key, uint64_t from, uint64_t len, 
     for (struct repeatable_read r = {s, key, .at = from, .out = out}; r.at < from + len;
          r.at += r.len) {
         r.len = min_u64(from + len - r.at, STORE_PIECE_BYTES - r.at % STORE_PIECE_BYTES);
-        coroutine_charge(s->config.mem, r.len / SITE_UNIT_BYTES * WORK_PER_UNIT);
+        coroutine_charge(s->config.mem, r.len / BUDGET_UNIT_BYTES * WORK_PER_UNIT);
         if (s->view.is_in_steps)
             read_and_await(run_read_value, &r);
         else
@@ -462,7 +462,7 @@ static void view_read_page(void *ctx, struct tree_id id, uint64_t number, struct
                        &(struct repeatable_read){s, .id = id, .at = number, .out = out});
     else
         store_read_page(s->store, id, number, out);
-    coroutine_charge(s->config.mem, (out->len - before) / SITE_UNIT_BYTES * WORK_PER_UNIT);
+    coroutine_charge(s->config.mem, (out->len - before) / BUDGET_UNIT_BYTES * WORK_PER_UNIT);
 }
 
 static struct bytes view_peek_page(void *ctx, struct tree_id id, uint64_t number)

@@ -3,8 +3,8 @@
 #include "shard/replica/corruption.h"
 
 #include "shard/replica/repair.h"
+#include "shard/replica/replica_budget.h"
 #include "shard/replica/shard_internal.h"
-#include "shard/replica/site_budget.h"
 
 void shard_scrub_start(struct shard *s)
 {
@@ -158,7 +158,7 @@ bool corruption_try(struct shard *s, void (*run)(const void *arg), const void *a
 {
     if (store_try_read(s->store, run, arg)) return true;
     /* Discard the entry that the call was building. Later calls skip the key. */
-    if (!s->next_entry.is_open && !site_budget_blocks_requests(s)) {
+    if (!s->next_entry.is_open && !replica_budget_blocks_requests(s)) {
         store_discard_staged_from(s->store, (struct log_index){raft_last_index(s->raft).v + 1});
         s->next_entry.buf.len = 0;
     }

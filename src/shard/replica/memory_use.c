@@ -2,8 +2,8 @@
 /* Reports and reduces the memory that a shard replica uses. See memory_use.h. */
 #include "shard/replica/memory_use.h"
 
+#include "shard/replica/replica_budget.h"
 #include "shard/replica/shard_internal.h"
-#include "shard/replica/site_budget.h"
 
 struct shard_memory_use shard_memory_use(const struct shard *s)
 {
@@ -34,7 +34,7 @@ bool shard_request_early_checkpoint(struct shard *s)
 void shard_free_buffers(struct shard *s)
 {
     /* An entry stays in the buffer while it is built or applied in several steps. */
-    if (site_budget_blocks_requests(s)) return;
+    if (replica_budget_blocks_requests(s)) return;
     if (!s->next_entry.is_open) buf_free(&s->next_entry.buf);
     raft_free_spare_buffers(s->raft);
     store_free_buffers(s->store);

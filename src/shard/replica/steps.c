@@ -7,8 +7,8 @@
 #include "base/unwind.h"
 #include "data/caller.h"
 #include "shard/replica/corruption.h"
+#include "shard/replica/replica_budget.h"
 #include "shard/replica/shard_internal.h"
-#include "shard/replica/site_budget.h"
 #include "shard/reshard/hooks.h"
 #include "store/fetch.h"
 
@@ -60,7 +60,7 @@ struct large_request {
 
 static uint64_t step_work(const struct shard *s)
 {
-    const struct site_budget *b = s->config.budget;
+    const struct replica_budget *b = s->config.budget;
 
     return b->step_work != 0 ? b->step_work : (uint64_t)b->work_max * (WORK_PER_UNIT / 2);
 }
@@ -189,7 +189,7 @@ static struct large_request *large_request_new(struct shard *s, const struct sha
                                                const struct reply *reply)
 {
     struct mem *mem = s->config.mem;
-    struct site_budget *b = s->config.budget;
+    struct replica_budget *b = s->config.budget;
     struct large_request *r = mem_alloc_zeroed(mem, sizeof *r);
 
     r->shard = s;
@@ -221,7 +221,7 @@ static struct large_request *large_request_new(struct shard *s, const struct sha
 static void large_request_free(struct shard *s)
 {
     struct large_request *r = s->steps.request;
-    struct site_budget *b = s->config.budget;
+    struct replica_budget *b = s->config.budget;
 
     coroutine_reset(r->coroutine);
     coroutine_free(b->spare_coroutine);
@@ -299,7 +299,7 @@ static void end_evaluation(struct shard *s)
     if (l->staged_index.v > raft_last_index(s->raft).v) l->staged_index.v = 0;
     if (is_local_read) l->staged_index = shard_raft_status(s).commit;
     l->is_resting = l->wakes_requests = true;
-    site_budget_enqueue(s);
+    replica_budget_enqueue(s);
     if (has_job) shard_on_job_done(s, s->storage.job, error, s->now);
 }
 
@@ -364,7 +364,7 @@ enum shard_refusal steps_start(struct shard *s, const struct shard_request *q, s
     r->has_steps = true;
     s->config.budget->n_large += mode_has(s, CAPABILITY_MERGES_WRITES);
     s->config.budget->n_requests_split++;
-    site_budget_enqueue(s);
+    replica_budget_enqueue(s);
     return SHARD_BUSY;
 }
 
@@ -469,7 +469,7 @@ void steps_step(struct shard *s)
         l->is_resting = false;
         l->wakes_requests = true;
     } else if (!r->awaits_retry) {
-        site_budget_spend(s, site_budget_step_units(s));
+        replica_budget_spend(s, replica_budget_step_units(s));
         const bool has_ended = run_step(s, r, false);
         check(!has_ended);
     } else if (++r->n_iterations > RETRY_ITERATIONS_MAX) {
@@ -534,7 +534,7 @@ void steps_on_iteration(struct shard *s, struct shard_out *out)
     if (l->is_resting && s->now.ns < l->rests_until.ns)
         wake_by(out, l->rests_until);
     else if (l->is_resting)
-        site_budget_enqueue(s);
+        replica_budget_enqueue(s);
     if (l->staged_index.v > raft_last_index(s->raft).v) l->staged_index.v = 0;
     out->progressed |= l->wakes_requests;
     l->wakes_requests = false;
@@ -546,5 +546,5 @@ void steps_free(struct shard *s)
         s->steps.request->has_steps = false;
         undo_evaluation(s);
     }
-    if (s->queue_link.is_queued) site_budget_dequeue(s);
+    if (s->queue_link.is_queued) replica_budget_dequeue(s);
 }

@@ -407,7 +407,7 @@ struct plan {
     uint32_t log_bytes_checkpoint;
     uint32_t memory_bytes;  /* The memory limit of each server, or 0 for none. */
     uint32_t evict_percent; /* maxmemory-data-percent, or 0 for the default. */
-    /* The work per event loop iteration for MODE multi replication (shard/replica/site_budget.h), or
+    /* The work per event loop iteration for MODE multi replication (shard/replica/replica_budget.h), or
      * 0 for the default. */
     uint32_t multi_work_max;
     uint32_t apply_work_max; /* The same for applying entries (shard/apply.c). */

@@ -125,9 +125,9 @@ void shards_start(struct shard_world *w, uint32_t id, bool needs_repair)
     r->log->now = w->now;
     world_start(r->log);
     assert_true(r->log->opened);
-    r->budget = (struct site_budget){
+    r->budget = (struct replica_budget){
         .work_max = 4096, .log_has_space = true, .announces_windows = true, .on_worked = on_worked};
-    (void)site_budget_resize_window(&r->budget, &r->mem);
+    (void)replica_budget_resize_window(&r->budget, &r->mem);
     r->shard = shard_new(&config, w->now);
     for (size_t i = 0; i < r->log->recovered.n; i++) {
         const struct wal_record *record = &r->log->recovered.at[i].record;
@@ -213,7 +213,7 @@ static void run_replica_iteration(struct shard_world *w, struct test_replica *r)
     struct shard_out out;
 
     r->log->now = w->now;
-    site_budget_run_queue(&r->budget);
+    replica_budget_run_queue(&r->budget);
     shard_end_iteration(r->shard, r->log->wal, w->now, replica_wall_time(w, r), &out);
     for (uint32_t i = 0; i < out.n_msgs; i++)
         enqueue_raft_packet(w, r->id, &out.msgs[i]);
@@ -241,7 +241,7 @@ static void run_replica_iteration(struct shard_world *w, struct test_replica *r)
         shard_on_job_done(r->shard, job, error, w->now);
         r->wake = w->now;
     }
-    if (site_budget_end_iteration(&r->budget)) r->wake = w->now;
+    if (replica_budget_end_iteration(&r->budget)) r->wake = w->now;
     shard_check_invariants(r->shard);
 }
 

@@ -7,7 +7,7 @@
 #include "unit.h"
 
 #include "script/cache.h"
-#include "shard/replica/site_budget.h"
+#include "shard/replica/replica_budget.h"
 #include "shard/shard_state.h"
 #include "shard/txn/txn.h"
 #include "store/disk/kv_memory.h"
@@ -29,7 +29,7 @@ struct test_replica {
     struct kv_memory *kv;
     struct shard *shard; /* NULL while the replica is down. */
     struct shard_counts counts;
-    struct site_budget budget;
+    struct replica_budget budget;
     struct kv_job *job;
     struct instant wake;
     int64_t wall_offset_ms; /* Offset of this replica's wall clock from shards.wall. */

@@ -23,7 +23,7 @@ enum {
     CLEANUP_SEARCH_STEPS = 512,
     WAL_READ_BYTES_MAX = 4 << 20,
     WAL_CACHE_IDLE_MS = 1000, /* Entries from the WAL are freed if unused for this long. */
-    /* An entry of tombstone removals costs CLEANUP_ENTRY_UNITS of work (site_budget.h), plus one
+    /* An entry of tombstone removals costs CLEANUP_ENTRY_UNITS of work (replica_budget.h), plus one
      * unit for each CLEANUP_UNIT_BYTES of the entry. */
     CLEANUP_ENTRY_UNITS = 32,
     CLEANUP_UNIT_BYTES = 32,
@@ -630,7 +630,7 @@ bool site_receive(struct shard *s, struct server_id from, struct bytes body, str
             return true;
         }
         const bool is_valid = site_transfer_receive(s, from, body, block);
-        if (site_transfer_can_work(s)) site_budget_enqueue(s);
+        if (site_transfer_can_work(s)) replica_budget_enqueue(s);
         return is_valid;
     }
     /* Use the current time. s->wall is from the last iteration, so after a long command
@@ -703,7 +703,7 @@ static struct instant expire_wal_cache(struct shard *s)
 
 static void update_flow_stats(struct shard *s, const struct causal_out *c)
 {
-    struct site_budget *b = s->config.budget;
+    struct replica_budget *b = s->config.budget;
     const uint64_t buffered = causal_buffered_bytes(s->site->causal);
 
     b->buffered_bytes += buffered - s->site->remote.buffered_bytes;
@@ -731,7 +731,7 @@ void site_on_iteration(struct shard *s, struct wal *wal, struct shard_out *out)
     site_feed_on_iteration(s, out);
     if (!shard_is_halted(s)) {
         site_transfer_on_iteration(s, out);
-        if (site_transfer_can_work(s)) site_budget_enqueue(s);
+        if (site_transfer_can_work(s)) replica_budget_enqueue(s);
     }
     causal_set_window(site->causal, s->config.budget->window_bytes,
                       s->config.budget->announces_windows);

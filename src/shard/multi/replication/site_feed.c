@@ -295,7 +295,7 @@ static void fill_entry(const void *arg)
     struct site_feed_cursor *c = &b->cursor;
     const bool scans = c->scan.is_active && c->scan.place.v != SITE_FEED_SCAN_END;
     const bool continues = site_feed_is_in_large_key(c);
-    const int64_t step = (int64_t)site_budget_step_units(b->shard);
+    const int64_t step = (int64_t)replica_budget_step_units(b->shard);
 
     b->units_left = step;
     if (continues) site_feed_continue_large_key(b);

@@ -105,7 +105,7 @@ static bool is_small_write(struct shard *s, const struct shard_request *q)
 {
     enum { BYTES_PER_ELEMENT = 4, STRING_BYTES_PER_ELEMENT = 4096 };
     const struct bytes *args = q->args[0];
-    const uint64_t limit = site_budget_step_units(s);
+    const uint64_t limit = replica_budget_step_units(s);
     uint64_t count = q->n_args[0] / 2;
     struct item item;
 
@@ -265,7 +265,7 @@ static bool step_transfer_or_halt(struct shard *s)
  * could otherwise never catch up. */
 static void work(struct shard *s)
 {
-    while (!shard_is_halted(s) && site_transfer_can_work(s) && site_budget_allows_step(s))
+    while (!shard_is_halted(s) && site_transfer_can_work(s) && replica_budget_allows_step(s))
         if (!step_transfer_or_halt(s)) break;
     if (!shard_is_halted(s)) site_remote_apply_entries(s);
 }

@@ -53,9 +53,9 @@ void site_transfer_send_messages(struct shard *s, struct catch_up *session, stru
 
 void site_transfer_step_session(struct shard *s, struct catch_up *session)
 {
-    const uint64_t units = site_budget_step_units(s) / TRANSFER_SEND_UNITS;
+    const uint64_t units = replica_budget_step_units(s) / TRANSFER_SEND_UNITS;
 
-    site_budget_spend(s, TRANSFER_SEND_UNITS * catch_up_scan(session, units > 0 ? units : 1));
+    replica_budget_spend(s, TRANSFER_SEND_UNITS * catch_up_scan(session, units > 0 ? units : 1));
 }
 
 /* ---- receiver ---- */
@@ -177,7 +177,7 @@ static void reject_part(struct shard *s, struct site_receiver *t)
  * item. */
 static void merge_part(struct shard *s, struct site_receiver *t)
 {
-    for (const uint64_t end = site_budget_step_end(s); cursor_remaining(&t->items) > 0;) {
+    for (const uint64_t end = replica_budget_step_end(s); cursor_remaining(&t->items) > 0;) {
         if (!site_step_has_budget(s, end)) return;
         if (site_merge_record(s, t, &t->items)) continue;
         reject_part(s, t);
@@ -253,7 +253,7 @@ static void merge_records(struct shard *s, struct site_receiver *t)
         site_transfer_step_session(s, t->session);
         return;
     }
-    for (const uint64_t end = site_budget_step_end(s);
+    for (const uint64_t end = replica_budget_step_end(s);
          !t->failed && site_step_has_budget(s, end) && catch_up_take_record(t->session, &record);)
         if (!handle_record(s, t, record)) reject_part(s, t);
 }
@@ -402,17 +402,17 @@ static void replay_log_into_merged_store(struct shard *s, struct site_receiver *
     s->site->has_found = false;
     s->store = t->merged_store;
     s->site->causal = t->merged_core;
-    for (const uint64_t end = site_budget_step_end(s);
+    for (const uint64_t end = replica_budget_step_end(s);
          site_step_has_budget(s, end) && t->applied.v < s->applied.v;) {
         struct raft_entry e;
         if (!site_get_log_entry(s, (struct log_index){t->applied.v + 1}, &e)) {
             t->needs_wal_read = true;
             break;
         }
-        site_budget_spend(s, 1);
+        replica_budget_spend(s, 1);
         if (e.kind == RAFT_COMMAND && !IS_MUTANT(s->config.mutant, site_unreplayed))
-            site_budget_spend(s, site_replay_for_transfer(s, &e, &t->replayed_bytes,
-                                                          end - s->config.budget->total_units));
+            replica_budget_spend(s, site_replay_for_transfer(s, &e, &t->replayed_bytes,
+                                                             end - s->config.budget->total_units));
         if (t->replayed_bytes > 0) break;
         t->applied = e.index;
         t->applied_term = e.term;

@@ -27,7 +27,7 @@
  * The sender keeps its checkpoint open until a WANT reports that the transfer is done, or until the
  * receiver's messages stop.
  *
- * Both ends build, merge and replay in steps, within the server's budget (site_budget.h).
+ * Both ends build, merge and replay in steps, within the server's budget (replica_budget.h).
  * site_transfer_step() does that work. site_transfer_on_iteration() starts the storage jobs.
  *
  * This header is private to the files site_transfer*.c. site.h has their public functions. */
@@ -44,7 +44,8 @@ enum {
     TRANSFER_MSG_PART,
     TRANSFER_MSG_SUMMARIES,
     TRANSFER_MSG_EDITS,
-    TRANSFER_SEND_UNITS = 2, /* The cost of reading a cell for another replica (site_budget.h). */
+    TRANSFER_SEND_UNITS =
+        2, /* The cost of reading a cell for another replica (replica_budget.h). */
 };
 
 /* The phases in which a replica fetches another replica's full state. The "merged store" is a
@@ -116,9 +117,9 @@ struct site_receiver {
 };
 
 /* Returns the value of the server's work counter at which a step that starts now ends. */
-static inline uint64_t site_budget_step_end(const struct shard *s)
+static inline uint64_t replica_budget_step_end(const struct shard *s)
 {
-    return s->config.budget->total_units + site_budget_step_units(s);
+    return s->config.budget->total_units + replica_budget_step_units(s);
 }
 
 /* Returns whether the step that ends at the counter value `end` may continue. */

@@ -10,12 +10,12 @@
 #include "shard/reshard/batch.h"
 
 /* Merging a cell searches two stores and writes to one, and so costs this many units of
- * work (site_budget.h). */
+ * work (replica_budget.h). */
 enum { CELL_MERGE_UNITS = 6 };
 
 static uint64_t cell_merge_units(struct encoded_cell cell)
 {
-    return CELL_MERGE_UNITS + cell.value.len / SITE_UNIT_BYTES;
+    return CELL_MERGE_UNITS + cell.value.len / BUDGET_UNIT_BYTES;
 }
 
 /* Writes the string value in site->cell to the new store that the state transfer builds.
@@ -188,7 +188,7 @@ bool site_merge_record(struct shard *s, struct site_receiver *t, struct cursor *
                                          &our.bytes);
     apply_pending_bulk_writes(s, t, &our);
     t->n_received++;
-    site_budget_spend(s, cell_merge_units(their));
+    replica_budget_spend(s, cell_merge_units(their));
     return merge_cell(s, t, &our, their);
 }
 
@@ -201,18 +201,18 @@ void site_merge_local_cells(struct shard *s, struct site_receiver *t)
     const bool are_all_merged = t->local_scans[0].has_ended &&
                                 t->local_scans[0].count == t->n_shared_cells;
 
-    for (const uint64_t end = site_budget_step_end(s); site_step_has_budget(s, end);) {
+    for (const uint64_t end = replica_budget_step_end(s); site_step_has_budget(s, end);) {
         if (are_all_merged ||
             !store_next_cell(t->local_checkpoint, &t->local_walk, &t->value_buf, &our)) {
             if (t->local_walk.is_paused && !are_all_merged) {
-                site_budget_spend(s, WALK_STEPS);
+                replica_budget_spend(s, WALK_STEPS);
                 continue;
             }
             t->phase = TRANSFER_COPY_SYSTEM_ITEMS;
             t->system_from = system_kind_start(0);
             return;
         }
-        site_budget_spend(s, cell_merge_units(our.bytes));
+        replica_budget_spend(s, cell_merge_units(our.bytes));
         if (IS_MUTANT(s->config.mutant, site_own_elements_lost) && our.name.field.len > 0) continue;
         apply_pending_bulk_writes(s, t, &our);
         if (!store_read_cell(t->merged_store, our.key, our.name, &t->scratch, &there))
@@ -226,7 +226,7 @@ void site_merge_system_items(struct shard *s, struct site_receiver *t)
     struct bytes key;
     struct item item, newer;
 
-    for (const uint64_t end = site_budget_step_end(s); site_step_has_budget(s, end);) {
+    for (const uint64_t end = replica_budget_step_end(s); site_step_has_budget(s, end);) {
         if (!store_next_key_or_tombstone(t->local_checkpoint, t->system_from, t->system_skip,
                                          &place, &key, &item)) {
             t->phase = TRANSFER_WRITE_MERGED;
@@ -245,7 +245,7 @@ void site_merge_system_items(struct shard *s, struct site_receiver *t)
             !(site_is_transferred_item(key) &&
               store_find_system_item(t->merged_store, key, &newer)))
             store_apply(t->merged_store, store_checkpoint_base(t->local_checkpoint).index, &e);
-        site_budget_spend(s, 1 + item.value.len / SITE_UNIT_BYTES);
+        replica_budget_spend(s, 1 + item.value.len / BUDGET_UNIT_BYTES);
         t->system_skip = place.v == t->system_from.v ? t->system_skip + 1 : 1;
         t->system_from = place;
     }

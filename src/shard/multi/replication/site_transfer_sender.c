@@ -62,19 +62,19 @@ static void fill_part(struct shard *s, struct site_sender *g)
 {
     struct stored_cell cell;
 
-    for (const uint64_t end = site_budget_step_end(s);
+    for (const uint64_t end = replica_budget_step_end(s);
          g->is_filling_part && site_step_has_budget(s, end);) {
         if (!site_records_append_next(&g->records, &g->part, &cell)) {
             if (g->records.walk.is_paused) {
-                site_budget_spend(s, WALK_STEPS);
+                replica_budget_spend(s, WALK_STEPS);
                 continue;
             }
             g->part.at[g->last_flag_offset] = 1;
             g->is_filling_part = false;
             break;
         }
-        site_budget_spend(s, TRANSFER_SEND_UNITS +
-                                 (cell.name.field.len + cell.bytes.value.len) / SITE_UNIT_BYTES);
+        replica_budget_spend(s, TRANSFER_SEND_UNITS + (cell.name.field.len + cell.bytes.value.len) /
+                                                          BUDGET_UNIT_BYTES);
         g->n_elements += cell.name.type != ITEM_STRING;
         g->n_sent++;
         g->is_filling_part = g->part.len < PART_BYTES && g->n_elements < PART_ELEMENTS;

@@ -169,7 +169,7 @@ static void disturb_requests(struct world *w, uint32_t machine, struct shard *s)
     /* The plans without faults check latencies, which assume that small requests need one step. */
     if (!is_plan && (seed < SEEDS_FIRST || seed > SEEDS_LAST || w->plan->faults[0].kind == 0))
         return;
-    w->machines[machine].process->server->site_budget.step_work =
+    w->machines[machine].process->server->replica_budget.step_work =
         1 + (uint32_t)prng_below(&w->fault_prng,
                                  1u << prng_range(&w->fault_prng, 3, is_plan ? 6 : WORK_BITS_MAX));
     if (!shard_delays_large_requests(s)) return;

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* A workload (workload.h) for the budget and the flow control of MODE multi replication
- * (shard/replica/site_budget.h). Clients at all servers write sets and strings, while slow
+ * (shard/replica/replica_budget.h). Clients at all servers write sets and strings, while slow
  * disks and a low memory limit make the replicas fall behind. The plan must not have
  * faults that lose or delay messages.
  *
@@ -97,7 +97,7 @@ static bool has_distant_server_without_region(const struct world *w)
 
 static void check_server_budget(struct world *w, struct backlog_state *all, const struct machine *m)
 {
-    const struct site_budget *b = &m->process->server->site_budget;
+    const struct replica_budget *b = &m->process->server->replica_budget;
     const uint64_t step = (b->work_max + 1) / 2 + STEP_SLACK_UNITS;
 
     if (b->replication_units_peak > b->work_max + step)

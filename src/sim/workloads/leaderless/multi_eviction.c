@@ -239,7 +239,7 @@ static void inspect_server(struct workload_run *run, const struct machine *m)
         if (s->evict.state != NULL) shards[n_shards++] = s;
         server->bytes += shard_data_size(s).bytes;
         server->is_in_sync &= is_in_sync(s);
-        server->was_throttled |= r->phase > PHASE_SETTLE && !site_budget_has_space(s);
+        server->was_throttled |= r->phase > PHASE_SETTLE && !replica_budget_has_space(s);
         server->evicted = s->config.counts->evicted;
     }
     if (n_shards == (uint32_t)shard_count(run->world))

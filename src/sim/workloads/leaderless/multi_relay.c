@@ -82,7 +82,7 @@ static void check_link_traffic(struct world *w, const struct relay_run *r)
                              (r->value_bytes * other_regions);
     for (uint32_t i = 0; i < w->plan->machines; i++)
         world_log(w, "%s received %" PRIu64 " entries twice", w->machines[i].name,
-                  w->machines[i].process->server->site_budget.n_duplicates);
+                  w->machines[i].process->server->replica_budget.n_duplicates);
     world_log(w, "the links carried %" PRIu64 " %% of the written bytes", percent);
     if (percent > (w->schedule.n == 0 ? 110u : 200u))
         world_fail(w, "the links carried %" PRIu64 " %% of the written bytes (RL1)", percent);

@@ -160,7 +160,7 @@ static void on_reply(struct workload_client *client, enum op_outcome outcome, st
 
 static void count_marks(struct workload_run *run, const struct machine *m)
 {
-    const struct site_budget *b = &m->process->server->site_budget;
+    const struct replica_budget *b = &m->process->server->replica_budget;
 
     run->world->report.marks[MARK_multi_step_requests] += b->n_large > 0;
 }

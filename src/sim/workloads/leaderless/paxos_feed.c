@@ -424,7 +424,7 @@ static void restore_budget_if_slow(struct world *w)
     if (!w->is_quiet_period || w->time.now_ns < w->quiet_since_ns + SLOW_S * NS_PER_SEC) return;
     for (struct machine *m = w->machines; m < w->machines + w->plan->machines; m++)
         if (m->process != NULL)
-            m->process->server->site_budget.work_max = server_limits_default().multi_work_max;
+            m->process->server->replica_budget.work_max = server_limits_default().multi_work_max;
 }
 
 static void send_request(struct workload_client *client)

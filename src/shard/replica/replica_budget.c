@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The queue of sites that wait for time or memory, and the size of the windows. See
- * site_budget.h. */
-#include "shard/replica/site_budget.h"
+ * replica_budget.h. */
+#include "shard/replica/replica_budget.h"
 #include "base/mutation.h"
 #include "shard/replica/corruption.h"
 #include "shard/replica/shard_internal.h"
@@ -16,7 +16,7 @@ enum {
 
 /* The flow control window is rounded to a power of two, so that it rarely changes when shards are
  * added. */
-bool site_budget_resize_window(struct site_budget *b, const struct mem *mem)
+bool replica_budget_resize_window(struct replica_budget *b, const struct mem *mem)
 {
     const uint64_t before = b->window_bytes;
 
@@ -27,27 +27,27 @@ bool site_budget_resize_window(struct site_budget *b, const struct mem *mem)
     return b->window_bytes != before;
 }
 
-bool site_budget_has_space(const struct shard *s)
+bool replica_budget_has_space(const struct shard *s)
 {
     return s->config.budget->log_has_space;
 }
 
 /* ---- time ---- */
 
-bool site_budget_allows_step(const struct shard *s)
+bool replica_budget_allows_step(const struct shard *s)
 {
-    const struct site_budget *b = s->config.budget;
+    const struct replica_budget *b = s->config.budget;
 
     if (IS_MUTANT(s->config.mutant, site_unbudgeted)) return true;
     return b->replication_units < b->work_max && (b->running == s || b->first == NULL);
 }
 
-uint64_t site_budget_step_units(const struct shard *s)
+uint64_t replica_budget_step_units(const struct shard *s)
 {
     return (s->config.budget->work_max + 1) / 2;
 }
 
-void site_budget_spend(struct shard *s, uint64_t units)
+void replica_budget_spend(struct shard *s, uint64_t units)
 {
     s->config.budget->replication_units += units;
     s->config.budget->total_units += units;
@@ -55,29 +55,29 @@ void site_budget_spend(struct shard *s, uint64_t units)
 
 /* ---- the queue ---- */
 
-void site_budget_dequeue(struct shard *s)
+void replica_budget_dequeue(struct shard *s)
 {
-    struct site_budget *b = s->config.budget;
-    struct site_queue_link *q = &s->queue_link;
+    struct replica_budget *b = s->config.budget;
+    struct budget_queue_link *q = &s->queue_link;
 
     if (!q->is_queued) return;
     *(q->prev != NULL ? &q->prev->queue_link.next : &b->first) = q->next;
     *(q->next != NULL ? &q->next->queue_link.prev : &b->last) = q->prev;
-    *q = (struct site_queue_link){0};
+    *q = (struct budget_queue_link){0};
     b->n_queued--;
 }
 
 /* A site with a partly applied entry goes to the front, because its clients are blocked. */
-void site_budget_enqueue(struct shard *s)
+void replica_budget_enqueue(struct shard *s)
 {
-    struct site_budget *b = s->config.budget;
-    struct site_queue_link *q = &s->queue_link;
+    struct replica_budget *b = s->config.budget;
+    struct budget_queue_link *q = &s->queue_link;
     const bool is_urgent = mode_merges_writes(s) && s->mode->merge->is_applying_entry(s);
 
-    if (is_urgent) site_budget_dequeue(s);
+    if (is_urgent) replica_budget_dequeue(s);
     if (q->is_queued) return;
-    *q = is_urgent ? (struct site_queue_link){true, NULL, b->first}
-                   : (struct site_queue_link){true, b->last, NULL};
+    *q = is_urgent ? (struct budget_queue_link){true, NULL, b->first}
+                   : (struct budget_queue_link){true, b->last, NULL};
     *(q->prev != NULL ? &q->prev->queue_link.next : &b->first) = s;
     *(q->next != NULL ? &q->next->queue_link.prev : &b->last) = s;
     b->n_queued++;
@@ -89,7 +89,7 @@ static bool site_has_runnable_work(const struct shard *s)
     return mode_merges_writes(s) && !shard_is_halted(s) && s->mode->merge->can_work(s);
 }
 
-static void run_queued_site(struct site_budget *b, struct shard *s)
+static void run_queued_site(struct replica_budget *b, struct shard *s)
 {
     b->running = s;
     evaluation_flush_shared_entry(s);
@@ -99,21 +99,21 @@ static void run_queued_site(struct site_budget *b, struct shard *s)
     b->on_worked(b->ctx, s);
 }
 
-void site_budget_run_queue(struct site_budget *b)
+void replica_budget_run_queue(struct replica_budget *b)
 {
     for (uint32_t n = b->n_queued; n > 0 && b->first != NULL && b->replication_units < b->work_max;
          n--) {
         struct shard *s = b->first;
 
-        site_budget_dequeue(s);
+        replica_budget_dequeue(s);
         if (site_has_runnable_work(s)) run_queued_site(b, s);
         if ((mode_merges_writes(s) && s->mode->merge->status(s).has_declined_entry) ||
             s->steps.is_suspended || site_has_runnable_work(s))
-            site_budget_enqueue(s);
+            replica_budget_enqueue(s);
     }
 }
 
-bool site_budget_end_iteration(struct site_budget *b)
+bool replica_budget_end_iteration(struct replica_budget *b)
 {
     if (b->replication_units > b->replication_units_peak)
         b->replication_units_peak = b->replication_units;
@@ -123,14 +123,14 @@ bool site_budget_end_iteration(struct site_budget *b)
     return false;
 }
 
-bool site_budget_blocks_requests(const struct shard *s)
+bool replica_budget_blocks_requests(const struct shard *s)
 {
     return mode_merges_writes(s) ? s->mode->merge->has_partial_entry(s) : s->steps.is_suspended;
 }
 
-void site_budget_list_blocked(const struct site_budget *b, uint32_t n_max, struct buf *groups)
+void replica_budget_list_blocked(const struct replica_budget *b, uint32_t n_max, struct buf *groups)
 {
     for (const struct shard *s = b->first; s != NULL; s = s->queue_link.next)
-        if (site_budget_blocks_requests(s) && groups->len / sizeof(uint32_t) < n_max)
+        if (replica_budget_blocks_requests(s) && groups->len / sizeof(uint32_t) < n_max)
             buf_put_u32(groups, s->config.group.v);
 }

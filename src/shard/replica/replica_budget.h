@@ -1,15 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Limits the time and memory that MODE multi replication takes on one server. All sites
- * of the server share one struct site_budget. A site is one server's replica of a MODE
- * multi shard.
+/* Limits the time that large requests (steps.h) and MODE multi replication take on one server, and
+ * the memory of that replication. All replicas of the server share one struct replica_budget. A
+ * site is one server's replica of a MODE multi shard.
  *
  * Time. Work is counted in units: one for each change of a string, a few for each element
  * of a collection, and one for each KiB. An event loop iteration starts no further work after
  * `work_max` units. Work is done in steps of about half that amount, so an iteration exceeds the
  * limit by at most one step. A site with work left joins a queue, and the queued sites take turns
  * in the next iterations. Tombstone removal has a second budget of the same size, so that neither
- * kind of work can starve the other. The large requests of all modes (steps.h) use the first budget
- * and the queue too.
+ * kind of work can starve the other. Large requests use the first budget and the queue too.
  *
  * Memory. A link is a pair of a site on this server and one of the site's peers. The
  * links share 1/16 of the memory limit equally. A link's share is its window: the bytes
@@ -24,7 +23,7 @@
 
 struct shard;
 
-struct site_budget {
+struct replica_budget {
     /* ---- set by the server ---- */
     uint32_t work_max;
     uint32_t step_work; /* Unless 0, the work of a request's step (steps.h). For the simulator. */
@@ -61,31 +60,32 @@ struct site_budget {
 /* Recomputes the window from the memory limit and the number of links. Returns true if
  * the window has changed. Every site then needs shard_end_iteration(), to announce the
  * new window. */
-bool site_budget_resize_window(struct site_budget *b, const struct mem *mem);
+bool replica_budget_resize_window(struct replica_budget *b, const struct mem *mem);
 /* Lets the queued sites work until this iteration's budget is spent. */
-void site_budget_run_queue(struct site_budget *b);
+void replica_budget_run_queue(struct replica_budget *b);
 /* Starts the budget of the next iteration. Returns true if a queued site can work, in
  * which case that iteration must start immediately. */
-bool site_budget_end_iteration(struct site_budget *b);
+bool replica_budget_end_iteration(struct replica_budget *b);
 /* Returns whether the replica has run out of budget in the middle of an entry. Its
  * requests wait until the rest of that entry is applied. */
-bool site_budget_blocks_requests(const struct shard *s);
+bool replica_budget_blocks_requests(const struct shard *s);
 /* Appends the u32 group of each replica whose requests wait in this way, until `groups` holds
  * `n_max` groups. */
-void site_budget_list_blocked(const struct site_budget *b, uint32_t n_max, struct buf *groups);
+void replica_budget_list_blocked(const struct replica_budget *b, uint32_t n_max,
+                                 struct buf *groups);
 
-/* ---- site_budget.c: a replica's share of the server's budget ---- */
+/* ---- replica_budget.c: a replica's share of the server's budget ---- */
 
-enum { SITE_UNIT_BYTES = 1024 }; /* Bytes of data per unit of work. */
+enum { BUDGET_UNIT_BYTES = 1024 }; /* Bytes of data per unit of work. */
 /* Returns whether the server has the memory and log space to apply received entries. */
-bool site_budget_has_space(const struct shard *s);
+bool replica_budget_has_space(const struct shard *s);
 /* Returns whether the replica may start a step of work now. */
-bool site_budget_allows_step(const struct shard *s);
+bool replica_budget_allows_step(const struct shard *s);
 /* Returns the units of work in one step. */
-uint64_t site_budget_step_units(const struct shard *s);
+uint64_t replica_budget_step_units(const struct shard *s);
 /* Records work that the replica has done. */
-void site_budget_spend(struct shard *s, uint64_t units);
+void replica_budget_spend(struct shard *s, uint64_t units);
 /* Adds the replica to the queue of those with work left, unless it is already there. */
-void site_budget_enqueue(struct shard *s);
+void replica_budget_enqueue(struct shard *s);
 /* Removes the replica from the queue of those with work left. */
-void site_budget_dequeue(struct shard *s);
+void replica_budget_dequeue(struct shard *s);

@@ -895,6 +895,7 @@ static bool may_overtake_suspended(struct shard *s, const struct shard_request *
         (q->commands[0]->flags & CF_WRITE) != 0 || q->n_args[0] > OVERTAKING_ARGS_MAX ||
         is_too_late_to_read(s, q->read))
         return false;
+    if (IS_MUTANT(s->config.mutant, read_overtakes_changes)) return true;
     const struct bytes *args = q->args[0];
     for (uint32_t at = 0; (at = command_next_key(q->commands[0], at, args, q->n_args[0])) != 0;)
         if (args[at].len > KEY_MAX || store_is_key_staged(s->store, args[at])) return false;

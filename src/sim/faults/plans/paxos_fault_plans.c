@@ -118,6 +118,23 @@ static const struct plan plans[] = {
         .policies = {"MODE paxos"},
     },
     {
+        .name = "paxos-steps",
+        .about = "MODE paxos requests are suspended and cancelled at random, during faults",
+        .cancels_requests = true,
+        .machines = 4, .shards = 1, .faults_ms = 8000, .collection_clients = true,
+        .traits = PLAN_CHECKPOINTS,
+        .net_min_us = 100, .net_max_us = 4000, .sync_min_us = 100, .sync_max_us = 5000,
+        .faults = {
+            {FAULT_KILL, 2, 5, 50, 1500, 0, 0}, {FAULT_POWER_LOSS, 0, 2, 50, 1500, 0, 0},
+            {FAULT_PARTITION, 1, 3, 300, 2000, 0, 0}, {FAULT_DISCONNECT, 0, 3, 0, 0, 0, 0},
+            {FAULT_KILL_IN_CHECKPOINT, 0, 2, 20, 500, 0, 1},
+            {FAULT_LOST_DISK, 0, 1, 50, 1000, 0, 0},
+        },
+        .marks = {MARK_collection_txns, MARK_multi_step_requests},
+        .n_marks = 2,
+        .policies = {"MODE paxos"},
+    },
+    {
         .name = "paxos-chunks",
         .about = "partial writes to long strings in MODE paxos: kills, power cuts, partitions "
                  "and lost disks",

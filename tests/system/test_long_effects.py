@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Leaders and followers suspend one effect that changes many pages: src/shard/apply.c."""
+"""Leaders and followers suspend one effect that changes many pages: src/shard/replica/apply.c."""
 import json
 
 import pytest

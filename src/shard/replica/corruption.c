@@ -27,11 +27,6 @@ void corruption_check_system_items(struct shard *s)
         continue;
 }
 
-bool corruption_was_encountered(const struct shard *s)
-{
-    return UNLIKELY(store_read_failure_count(s->store) != s->eval.failures_before);
-}
-
 bool corruption_delays_request(const struct shard *s)
 {
     return corruption_was_encountered(s) &&

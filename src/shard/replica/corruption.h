@@ -22,8 +22,6 @@ bool shard_is_scrubbing(const struct shard *s);
 /* Halts a replica that was just opened if a system item that all requests depend on is
  * corrupt. */
 void corruption_check_system_items(struct shard *s);
-/* Returns whether a read has failed since the current evaluation began. */
-bool corruption_was_encountered(const struct shard *s);
 /* Returns whether this evaluation has met a corrupt record and should wait, because a healthy
  * replica may take over. */
 bool corruption_delays_request(const struct shard *s);

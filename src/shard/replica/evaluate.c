@@ -357,7 +357,8 @@ static bool run_commands(struct shard *s, const struct shard_request *q, struct 
     const struct usage_scope usage = {.table = q->usage, .group = s->config.group};
     const bool is_compound = is_compound_write(q);
     bool stopped = false;
-    if (may_write_now && UNLIKELY(shard_is_corrupt(s))) corruption_replace_keys(s, q);
+    if (may_write_now && has_write_command(q) && UNLIKELY(shard_is_corrupt(s)))
+        corruption_replace_keys(s, q);
     if (UNLIKELY(s->notify.events != NULL)) s->notify.events->origins = cursor_of(q->origins);
     if (q->is_exec) reply_array(reply, q->n_commands);
     s->eval.n_hits = s->eval.n_misses = 0;
@@ -822,6 +823,7 @@ bool evaluation_must_yield(const struct shard *s, const struct shard_request *q)
     return false;
 }
 
+/* Returns the reason why a replica that serves requests cannot run this one now. */
 static inline enum shard_refusal check_keys_are_available(struct shard *s,
                                                           const struct shard_request *q)
 {
@@ -843,16 +845,16 @@ enum shard_refusal evaluation_check_can_run(struct shard *s, const struct shard_
     return refusal == SHARD_ACCEPTED ? check_keys_are_available(s, q) : refusal;
 }
 
-/* Like evaluation_check_can_run(), but ignores transaction locks if the simulator has enabled
- * the mutant txn_overwrite or txn_look. */
-static enum shard_refusal check_can_run(struct shard *s, const struct shard_request *q)
+/* Like evaluation_check_can_run(), but two mutants ignore transaction locks. */
+static inline enum shard_refusal check_can_run(struct shard *s, const struct shard_request *q)
 {
     const enum shard_refusal refusal = evaluation_check_can_run(s, q);
+
+    if (LIKELY(refusal != SHARD_KEYS_LOCKED)) return refusal;
     const bool ignores_locks = has_write_command(q)
                                    ? IS_MUTANT(s->config.mutant, txn_overwrite)
                                    : IS_MUTANT(s->config.mutant, txn_look) && q->n_watches > 0;
-
-    return refusal == SHARD_KEYS_LOCKED && ignores_locks ? SHARD_ACCEPTED : refusal;
+    return ignores_locks ? SHARD_ACCEPTED : refusal;
 }
 
 enum shard_refusal evaluation_run_admitted(struct shard *s, const struct shard_request *q,

@@ -4,6 +4,7 @@
 #pragma once
 
 #include "shard/txn/hooks.h"
+#include "store/corruption.h"
 
 /* ---- closed_prefix.c ---- */
 /* Rebuilds the in-memory set of the key prefixes that the shard refuses, after the
@@ -205,6 +206,12 @@ static inline enum shard_refusal steps_run(struct shard *s, const struct shard_r
     }
     return steps_start(s, q, reply, condition, may_write_now, evaluate);
 }
+/* Returns whether a read has failed since the current evaluation began. */
+static inline bool corruption_was_encountered(const struct shard *s)
+{
+    return UNLIKELY(store_read_failure_count(s->store) != s->eval.failures_before);
+}
+
 /* Returns the refusal for a request that was abandoned, or whose read has failed. */
 enum shard_refusal evaluation_failed_read_refusal(struct shard *s, const struct shard_request *q);
 /* Returns whether the command is SET, or a command without CF_FAST that moves one list element. */

@@ -509,10 +509,14 @@ void eval_unreachable(const struct command_call *call)
 
 static bool are_key_lengths_valid(const struct command_call *call)
 {
-    uint32_t at = 0;
+    enum { KEYS_PER_CHARGE = 256 };
 
-    while ((at = command_next_key(call->command, at, call->args, call->n_args)) != 0)
+    for (uint32_t at = 0, n = 1;
+         (at = command_next_key(call->command, at, call->args, call->n_args)) != 0; n++) {
         if (call->args[at].len > KEY_MAX) return false;
+        if (UNLIKELY(n % KEYS_PER_CHARGE == 0))
+            coroutine_charge(call->reply->out->mem, KEYS_PER_CHARGE);
+    }
     return true;
 }
 

@@ -4,6 +4,7 @@
 
 #include <string.h>
 
+#include "base/coroutine.h"
 #include "base/hash.h"
 #include "base/minmax.h"
 
@@ -43,16 +44,26 @@ void usage_record(const struct usage_scope *scope, enum command_id command, enum
     e->count++;
 }
 
-bool usage_leaves_slot(const struct command *command, const struct bytes *args, uint32_t n_args,
-                       int32_t *slot)
+/* Implements usage_leaves_slot(). Charges the work to `charged`, unless that is NULL. */
+static bool leaves_slot(const struct command *command, const struct bytes *args, uint32_t n_args,
+                        int32_t *slot, struct mem *charged)
 {
+    enum { KEY_WORK = 2 };
+
     for (uint32_t at = 0; (at = command_next_key(command, at, args, n_args)) != 0;) {
         const int32_t own = key_slot(args[at]);
 
         if (*slot >= 0 && own != *slot) return true;
         *slot = own;
+        if (charged != NULL) coroutine_charge(charged, KEY_WORK);
     }
     return false;
+}
+
+bool usage_leaves_slot(const struct command *command, const struct bytes *args, uint32_t n_args,
+                       int32_t *slot)
+{
+    return leaves_slot(command, args, n_args, slot, NULL);
 }
 
 void usage_record_watched_call(const struct command_call *call)
@@ -64,7 +75,8 @@ void usage_record_watched_call(const struct command_call *call)
     if ((watched & USAGE_WATCH_CALLS) != 0) usage_record(call->usage, c->id, USAGE_CALL);
     /* A script is recorded as a whole (script_call.c). */
     if ((watched & USAGE_WATCH_SLOTS) != 0 && call->n_args > 2 && call->usage->script.len == 0 &&
-        usage_leaves_slot(c, call->args, call->n_args, &slot))
+        leaves_slot(c, call->args, call->n_args, &slot,
+                    call->view != NULL && call->view->is_in_steps ? call->reply->out->mem : NULL))
         usage_record(call->usage, c->id, USAGE_SEVERAL_SLOTS);
 }
 

@@ -324,7 +324,8 @@ static NOT_INLINED void *resize_slow_path(void *old, size_t size_old, size_t siz
              size_new <= SMALL_BYTES_MAX)
         resized = resize_by_copying(old, size_old, size_new);
     else
-        resized = realloc_or_exit(old, size_new);
+        resized = realloc(old, size_new);
+    exit_unless_allocated(resized);
     if (size_new >= HUGE_PAGE_ADVICE_BYTES_MIN && size_new > size_old)
         advise_huge_pages(resized, size_new);
     return resized;
@@ -367,8 +368,7 @@ static void *resize_with_realloc(void *ctx, void *old, size_t size_old, size_t s
         free(old);
         return NULL;
     }
-    void *memory = realloc_or_exit(old, size_new);
-    return memory;
+    return realloc_or_exit(old, size_new);
 }
 
 struct mem memory_malloc_allocator(void)

@@ -7,7 +7,7 @@
 #include "admin/admin.h"
 #include "admin/eviction.h"
 #include "admin/info.h"
-#include "base/text.h"
+#include "base/glob/glob.h"
 #include "context/redact.h"
 #include "context/setting.h"
 #include "context/users.h"

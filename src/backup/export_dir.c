@@ -11,7 +11,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-#include "base/text.h"
+#include "base/glob/glob.h"
 #include "libclient/publish_file.h"
 #include "libclient/report.h"
 

@@ -3,8 +3,8 @@
 #include "backup/load.h"
 
 #include "backup/key_loader/attempt.h"
+#include "base/glob/glob.h"
 #include "base/minmax.h"
-#include "base/text.h"
 #include "data/rdb/dump.h"
 
 /* A value that is stored as a series of PIECE records. */

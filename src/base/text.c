@@ -1,10 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Parses and formats numbers, and matches Redis glob patterns; see text.h. */
+/* Parses and formats numbers; see text.h. */
 #include "base/text.h"
 
 #include <stdio.h>
-
-#include "base/glob/glob.h"
 
 /* Parses the leading decimal digits of `b`. Returns the number of digits, or 0 if there
  * are none or the number overflows. */
@@ -141,11 +139,6 @@ size_t format_i64(char text[I64_TEXT_MAX], int64_t v)
     while (digits > 0)
         text[len++] = backward[--digits];
     return len;
-}
-
-bool glob_match(struct bytes pattern, struct bytes text)
-{
-    return glob_matches_text(&(struct glob){.pattern = pattern}, text);
 }
 
 const char *format_human_size(uint64_t bytes, char text[UNIT_TEXT_MAX])

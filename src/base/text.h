@@ -1,6 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Parses numbers, sizes and durations from untrusted text, formats integers, and matches
- * glob patterns. */
+/* Parses numbers, sizes and durations from untrusted text, and formats integers. */
 #pragma once
 
 #include "base/bytes.h"
@@ -32,11 +31,6 @@ size_t format_i64(char text[I64_TEXT_MAX], int64_t v);
 struct bytes format_i64_as_bytes(char text[I64_TEXT_MAX], int64_t v);
 /* Copies as much of `text` as fits into a C string of `size` bytes. */
 void copy_to_str(char *out, size_t size, struct bytes text);
-
-/* Returns whether `text` matches the Redis glob `pattern` (* ? [abc] [^a] [a-z] \x). The
- * matcher does not recurse, and even a hostile pattern takes only O(pattern * text)
- * time. */
-bool glob_match(struct bytes pattern, struct bytes text);
 
 enum { UNIT_TEXT_MAX = 24 };
 

@@ -34,9 +34,9 @@
 
 #include <stdio.h>
 
+#include "base/glob/glob.h"
 #include "base/hash.h"
 #include "base/mutation.h"
-#include "base/text.h"
 #include "context/shell_command.h"
 #include "controller/controller.h"
 #include "peer/probe.h"

@@ -10,7 +10,6 @@
 
 #include "base/check.h"
 #include "base/glob/glob.h"
-#include "base/text.h"
 #include "data/category.h"
 #include "data/eval.h"
 #include "data/synopsis.h"

@@ -6,6 +6,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+#include "base/glob/glob.h"
 #include "base/text.h"
 #include "base/utf8.h"
 #include "host/os/allocation.h"

@@ -22,9 +22,9 @@
  * keys until such a claim would have arrived. */
 #include "admin/scrub.h"
 #include "base/file_error.h"
+#include "base/glob/glob.h"
 #include "base/hash.h"
 #include "base/mutation.h"
-#include "base/text.h"
 #include "context/out_of_space.h"
 #include "context/shell_command.h"
 #include "controller/bootstrap.h"

@@ -7,9 +7,9 @@
 
 #include "admin/health/headline.h"
 #include "admin/health/setting_difference.h"
+#include "base/glob/glob.h"
 #include "base/hash.h"
 #include "base/json.h"
-#include "base/text.h"
 
 #define COPY_TEXT(array, text) copy_text(array, sizeof(array), text)
 

@@ -301,6 +301,11 @@ bool glob_matches_text(struct glob *g, struct bytes text)
     return glob_search_continue(&s, &g->steps, UINT64_MAX) == GLOB_MATCH;
 }
 
+bool glob_match(struct bytes pattern, struct bytes text)
+{
+    return glob_matches_text(&(struct glob){.pattern = pattern}, text);
+}
+
 uint64_t glob_estimate_steps(uint64_t n_patterns, uint64_t pattern_bytes, size_t text_len)
 {
     return 4 *

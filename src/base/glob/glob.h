@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Matches a client's glob pattern against many texts, and counts the work. For a single
- * match, use glob_match() in text.h.
+ * match, use glob_match().
  *
  *      struct glob g = glob_compile(mem, pattern);
  *      while (g.steps < GLOB_BATCH_STEPS && next_key(&key))
@@ -9,6 +9,11 @@
 #pragma once
 
 #include "base/buf.h"
+
+/* Returns whether `text` matches the Redis glob `pattern` (* ? [abc] [^a] [a-z] \x). The
+ * matcher does not recurse, and even a hostile pattern takes only O(pattern * text)
+ * time. */
+bool glob_match(struct bytes pattern, struct bytes text);
 
 /* A caller that can continue later should stop after this many steps. A step takes a few
  * nanoseconds. */

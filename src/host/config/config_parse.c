@@ -5,8 +5,8 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "base/glob/glob.h"
 #include "base/hash.h"
-#include "base/text.h"
 #include "host/config/config_hint.h"
 #include "host/config/redis_directive.h"
 #include "host/config/text_file.h"

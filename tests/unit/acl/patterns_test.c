@@ -4,8 +4,8 @@
 
 #include <stdio.h>
 
+#include "base/glob/glob.h"
 #include "base/prng.h"
-#include "base/text.h"
 #include "data/effect.h"
 #include "mem_test_alloc.h"
 #include "unit.h"

@@ -1,11 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Tests the parsing of numbers, sizes and durations, and glob matching (base/text.h). */
+/* Tests the parsing of numbers, sizes and durations (base/text.h), and glob matching. */
 #include "unit.h"
 
 #include <stdbool.h>
 #include <stdio.h>
 #include <string.h>
 
+#include "base/glob/glob.h"
 #include "base/prng.h"
 #include "base/text.h"
 

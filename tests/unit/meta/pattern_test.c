@@ -2,8 +2,8 @@
 /* Tests which shards can contain a match of a glob pattern. */
 #include "unit.h"
 
+#include "base/glob/glob.h"
 #include "base/prng.h"
-#include "base/text.h"
 #include "meta/pattern.h"
 #include "meta_world.h"
 

@@ -13,7 +13,7 @@
 #include "context/users.h"
 #include "controller/controller.h"
 #include "controller/propagation.h"
-#include "meta/default_eviction.h"
+#include "meta/commands/default_eviction.h"
 #include "route/request/task.h"
 #include "shard/replica/feed_source.h"
 

@@ -16,7 +16,7 @@
 #include "libclient/output/text_table.h"
 #include "libclient/output/units.h"
 #include "libclient/warnings.h"
-#include "meta/option/option.h"
+#include "meta/option.h"
 
 enum { HEALTH_RETRY_MS = 500 };
 

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Closes shards for keyspaces that are being created or dropped, and collects the reports
- * on the meta leader. meta/keyspace_state.c describes the protocol.
+ * on the meta leader. meta/commands/keyspace_state.c describes the protocol.
  *
  * For a CREATE, the shards of keyspace `default` stop accepting keys with the new prefix.
  * For a DROP, the keyspace's own shards stop accepting all keys. Each shard's leader logs

@@ -7,7 +7,7 @@
 #include "controller/retention/registrations.h"
 #include "controller/settled_reports.h"
 #include "controller/users.h"
-#include "meta/default_eviction.h"
+#include "meta/commands/default_eviction.h"
 #include "meta/former_shard.h"
 #include "meta/functions.h"
 #include "meta/mirror_claim.h"

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Reports the warnings of an administrative command (meta/warnings.h), on the client's
+/* Reports the warnings of an administrative command (meta/commands/warnings.h), on the client's
  * server.
  *
  * With the last argument DRYRUN, the command changes nothing and replies with its warnings, or
@@ -12,7 +12,7 @@
  * server that does not reply in time contributes nothing. */
 #pragma once
 
-#include "meta/warnings.h"
+#include "meta/commands/warnings.h"
 #include "route/stats/report.h"
 
 struct warning_check {

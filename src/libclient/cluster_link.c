@@ -10,7 +10,7 @@
 #include "base/hash.h"
 #include "base/hex.h"
 #include "libclient/job_mode.h"
-#include "meta/option/option.h"
+#include "meta/option.h"
 
 /* ---- connecting ---- */
 

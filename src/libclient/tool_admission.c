@@ -6,7 +6,7 @@
 
 #include "libclient/manifest.h"
 #include "libclient/report.h"
-#include "meta/option/option.h"
+#include "meta/option.h"
 #include "meta/region_option.h"
 
 struct policy policy_overlay_text(struct mem *mem, struct policy base, const char *text)

@@ -3,7 +3,7 @@
 #include "meta/keyspace_shards.h"
 
 #include "base/hash.h"
-#include "meta/option/option.h"
+#include "meta/option.h"
 #include "meta/placement_region.h"
 #include "meta/record.h"
 #include "meta/region_option.h"

@@ -4,7 +4,7 @@
 
 #include "base/hex.h"
 #include "meta/capability.h"
-#include "meta/option/option.h"
+#include "meta/option.h"
 #include "meta/placement.h"
 #include "meta/region_option.h"
 #include "script/merge.h"

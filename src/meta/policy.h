@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* A policy is the set of options of a keyspace: MODE, REPLICAS, ACK and so on. This
  * module parses, validates, prints and encodes policies.
- * option/option.def lists and explains the options.
+ * option.def lists and explains the options.
  *
  *      struct policy p = policy_default(MODE_RAFT);
  *      if (!policy_parse(&p, true, args, n_args, &error_text)) ... `error_text` holds the error text */

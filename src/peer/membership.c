@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The connection side of membership changes: sends and receives join requests, and
- * disconnects servers that were removed from the cluster. meta/join.c decides whether a
+ * disconnects servers that were removed from the cluster. meta/commands/join.c decides whether a
  * server may join. */
 #include "peer/peer_state.h"
 

@@ -92,7 +92,7 @@ struct status_space {
     struct bytes prefix; /* The prefix of the moving keys, or empty if all keys move. */
 };
 
-/* One server's contribution to a struct keyspace_activity (meta/warnings.h). */
+/* One server's contribution to a struct keyspace_activity (meta/commands/warnings.h). */
 struct status_activity {
     uint64_t locks, uses_locks, cross_slot_requests, is_prefix_mixed, feed_requests;
     struct bytes prefix; /* In a request: the key prefix of a new keyspace, or empty. */

@@ -63,7 +63,7 @@ def section(option: str) -> str:
 
 
 options = list(dict.fromkeys(row[0] for row in rows("option")))
-print_page("Keyspace options", "src/meta/option/option.def", INTRODUCTION,
+print_page("Keyspace options", "src/meta/option.def", INTRODUCTION,
            table(["Option", *MODES],
                  ([f"[{option}](#{option.lower()})", *(default(option, mode) for mode in MODES)]
                   for option in options if option != "MODE")),

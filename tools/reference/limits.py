@@ -73,8 +73,8 @@ this memory check. If a key is too large for RESTORE, move it with `sennit backu
 
 CLUSTER = "## Cluster\n\n" + limits(
     ("Servers in a cluster", count("meta/meta.h", "META_SERVERS_MAX")),
-    ("Keyspaces in a cluster", count("meta/command.c", "KEYSPACES_MAX")),
-    ("Shards in a cluster", count("meta/command.c", "CLUSTER_SHARDS_MAX")),
+    ("Keyspaces in a cluster", count("meta/commands/command.c", "KEYSPACES_MAX")),
+    ("Shards in a cluster", count("meta/commands/command.c", "CLUSTER_SHARDS_MAX")),
     ("Shards of one keyspace (SHARDS)", count(POLICY, "POLICY_SHARDS_MAX")),
     ("Replicas of one shard, in any mode (REPLICAS)", count(POLICY, "POLICY_REPLICAS_MAX")),
     ("Additional non-voting replicas of one shard (LEARNERS)",

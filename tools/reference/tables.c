@@ -10,7 +10,7 @@
 
 #include "host/config/config_help.h"
 #include "host/config/redis_directive.h"
-#include "meta/option/option.h"
+#include "meta/option.h"
 
 #define ROW(...) print_row((const char *const[]){__VA_ARGS__, NULL})
 

@@ -5,7 +5,7 @@
 #include "base/minmax.h"
 #include "controller/controller.h"
 #include "controller/reshard/move_check.h"
-#include "meta/keyspace_command.h"
+#include "meta/commands/keyspace_command.h"
 #include "meta/record.h"
 #include "meta/reshard.h"
 #include "route/request/task.h"

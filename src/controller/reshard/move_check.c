@@ -5,7 +5,7 @@
 #include "controller/reshard/data_check.h"
 #include "controller/reshard/size_limit.h"
 #include "controller/reshard/space.h"
-#include "meta/keyspace_command.h"
+#include "meta/commands/keyspace_command.h"
 #include "meta/record.h"
 #include "meta/reshard.h"
 #include "route/request/task.h"

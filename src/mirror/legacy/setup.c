@@ -10,7 +10,7 @@
 #include "base/hash.h"
 #include "libclient/report.h"
 #include "libclient/tool_admission.h"
-#include "meta/option/option.h"
+#include "meta/option.h"
 #include "mirror/legacy/legacy.h"
 
 enum { NUMBER_TEXT_MAX = 24 };

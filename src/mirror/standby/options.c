@@ -5,7 +5,7 @@
 #include "base/hex.h"
 #include "base/text.h"
 #include "libclient/manifest.h"
-#include "meta/option/option.h"
+#include "meta/option.h"
 
 static struct bytes get_option(const char *policy, enum policy_option_id id)
 {

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Tests the creation of a cluster and the KEYSPACE commands (src/meta/command.c). */
+/* Tests the creation of a cluster and the KEYSPACE commands (src/meta/commands/command.c). */
 #include "unit.h"
 
 #include <stdio.h>

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Tests forced failover and moving a single voter (src/meta/failover.c). In both cases the
+/* Tests forced failover and moving a single voter (src/meta/commands/failover.c). In both cases the
  * meta shard chooses a shard's leader without an election. */
 #include "unit.h"
 

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Tests joining a cluster, and replacing a member that lost its disk (src/meta/join.c). A server
- * that lost its disk rejoins with a new id. */
+/* Tests joining a cluster, and replacing a member that lost its disk (src/meta/commands/join.c). A
+ * server that lost its disk rejoins with a new id. */
 #include "unit.h"
 
 #include <stdio.h>

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Tests the states of a keyspace that is being created or dropped, and where its keys are
- * routed meanwhile (src/meta/keyspace_state.c). */
+ * routed meanwhile (src/meta/commands/keyspace_state.c). */
 #include "unit.h"
 
 #include "meta_world.h"

@@ -4,7 +4,7 @@
 #include "unit.h"
 
 #include "mem_test_alloc.h"
-#include "meta/option/option.h"
+#include "meta/option.h"
 #include "meta/policy.h"
 
 enum { ARGS_MAX = 32 };

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Builds the table of keyspace options, and reads, parses and names the value of one option. */
-#include "meta/option/option.h"
+#include "meta/option.h"
 
 #include "base/text.h"
 #include "meta/meta.h"
@@ -42,7 +42,7 @@ static const char *const evict_redis_names[OPTION_KEYWORDS_MAX] = {
      accepted_modes,                                                                               \
      __VA_ARGS__},
 const struct policy_option policy_options[OPTION_END] = {
-#include "meta/option/option.def"
+#include "meta/option.def"
 };
 
 /* ---- values ---- */

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Changes the EVICT option of the keyspaces that follow maxmemory-policy. */
-#include "meta/default_eviction.h"
+#include "meta/commands/default_eviction.h"
 
 #include <string.h>
 

@@ -7,7 +7,7 @@
 
 enum policy_option_id {
 #define OPTION(id, ...) OPTION_##id,
-#include "meta/option/option.def"
+#include "meta/option.def"
 #undef OPTION
     OPTION_END,
 };

@@ -4,10 +4,10 @@
 #include <stdio.h>
 
 #include "base/hash.h"
-#include "meta/keyspace_command.h"
+#include "meta/commands/keyspace_command.h"
 #include "meta/keyspace_shards.h"
 #include "meta/meta.h"
-#include "meta/option/option.h"
+#include "meta/option.h"
 #include "meta/placement_region.h"
 #include "meta/record.h"
 #include "meta/region_option.h"

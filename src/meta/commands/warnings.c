@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The rules for the warnings of administrative commands. See warnings.h. */
-#include "meta/warnings.h"
+#include "meta/commands/warnings.h"
 
 #include "meta/capability.h"
-#include "meta/keyspace_command.h"
-#include "meta/option/option.h"
+#include "meta/commands/keyspace_command.h"
+#include "meta/option.h"
 #include "meta/placement.h"
 #include "meta/record.h"
 #include "meta/region_option.h"

@@ -1,19 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Dispatches the administrative commands, implements ROLE, and has the helpers that the
- * other files of this module share. */
+/* The helpers that the other files of this module share, and the module's state. */
 #include "admin/admin.h"
 
 #include <stdio.h>
 
 #include "admin/sentinel_events.h"
-#include "admin/status/registration_status.h"
 #include "base/hash.h"
 #include "base/text.h"
-#include "controller/bootstrap.h"
 #include "peer/clock_sync.h"
 #include "replication/raft/raft.h"
 #include "route/outage.h"
-#include "route/request/authorize.h"
 #include "shard/shard.h"
 
 struct server_id admin_known_leader(const struct server *s, struct group_id group)
@@ -112,8 +108,6 @@ uint32_t admin_list_reachable_members(const struct server *s, const struct meta_
     return up;
 }
 
-/* ---- ROLE ---- */
-
 uint32_t admin_list_replicas(const struct server *s, enum client_port via,
                              struct admin_replica **out, uint64_t *position)
 {
@@ -152,88 +146,12 @@ void admin_replicas_free(const struct server *s, struct admin_replica *all)
     mem_free(s->mem, all, (s->meta.n_servers + 1) * sizeof *all);
 }
 
-static void reply_role_replica(const struct server *s, const struct presented_role *role,
-                               uint64_t position, struct reply *r)
-{
-    struct host_port at;
-
-    address_as_master(s, role->master, role->port, &at);
-    reply_array(r, 5);
-    reply_bulk_str(r, "slave");
-    reply_bulk_str(r, at.host);
-    reply_int(r, at.port);
-    reply_bulk_str(r, admin_is_server_up(s, role->master) ? "connected" : "connect");
-    reply_int(r, (int64_t)position);
-}
-
-static void reply_role(const struct server *s, const struct client_ctx *c, struct reply *r)
-{
-    const struct presented_role role = presentation_role_for_client(s, c);
-    struct admin_replica *all;
-    uint64_t position;
-
-    if (role.port == PORT_SENTINEL) {
-        admin_sentinel_role(s, r);
-        return;
-    }
-    const uint32_t n = admin_list_replicas(s, role.port, &all, &position);
-    if (role.is_replica) {
-        reply_role_replica(s, &role, position, r);
-        admin_replicas_free(s, all);
-        return;
-    }
-    reply_array(r, 3);
-    reply_bulk_str(r, "master");
-    reply_int(r, (int64_t)position);
-    /* Under --present cluster every server appears as a master, so ROLE lists no
-     * replicas. */
-    const uint32_t n_listed = role.divides_slots ? 0 : n;
-    reply_array(r, n_listed);
-    for (uint32_t i = 0; i < n_listed; i++) {
-        reply_array(r, 3);
-        reply_bulk_str(r, all[i].address.host);
-        reply_bulk_int(r, all[i].address.port);
-        reply_bulk_int(r, (int64_t)(position - all[i].lag_entries));
-    }
-    admin_replicas_free(s, all);
-}
-
 void admin_reply_node_id(struct server *s, struct reply *r)
 {
     char id[ADMIN_NODE_ID_MAX];
 
     admin_format_node_id(s, s->identity.server, id);
     reply_bulk_str(r, id);
-}
-
-/* ---- dispatch ---- */
-
-static void server_list_command(struct server *s, struct client_ctx *c, struct reply *r)
-{
-    c->expects_server_names = true;
-    admin_server_list_command(s, r);
-}
-
-void admin_execute_command(struct server *s, struct client_ctx *c, const struct command *command,
-                           const struct bytes *args, uint32_t n_args, struct reply *r)
-{
-    const char *refusal = presentation_check_command(s, c, command);
-
-    if (refusal != NULL) {
-        reply_error(r, refusal);
-        return;
-    }
-    s->admin->current_client = c;
-    switch ((int)command->id) {
-#define COMMAND(...)
-#define ADMIN_COMMAND(id, name, arity, keys, handler, ...)                                         \
-    case COMMAND_##id:                                                                             \
-        handler;                                                                                   \
-        return;
-#include "data/command.def"
-#undef COMMAND
-    }
-    reply_errorf(r, "ERR '%s' is not supported by this server", command->name);
 }
 
 /* ---- lifecycle ---- */

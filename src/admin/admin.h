@@ -43,14 +43,17 @@ struct admin {
     /* The counters at the last CONFIG RESETSTAT, which the INFO command subtracts. */
     struct server_stats reset_stats;
     struct shard_counts reset_counts;
+    struct hmap members;         /* Maps a server id to its struct status_member (member.h). */
     struct status_state *status; /* See status.h. */
     uint32_t n_scrapes; /* The scrapes between metrics_scrape_start() and metrics_scrape_free(). */
 };
 
-/* ---- admin.c ---- */
+/* ---- dispatch/dispatch.c ---- */
 /* Executes a command whose row is an ADMIN_COMMAND (command.def), and writes its reply to `r`. */
 void admin_execute_command(struct server *s, struct client_ctx *c, const struct command *command,
                            const struct bytes *args, uint32_t n_args, struct reply *r);
+
+/* ---- admin.c ---- */
 /* Returns the leader of a group as far as this server knows, or id 0 if unknown. */
 struct server_id admin_known_leader(const struct server *s, struct group_id group);
 struct host_port {
@@ -243,7 +246,7 @@ void admin_keyspace_digest_command(struct server *s, struct client_ctx *c, struc
 /* Executes SHARD LIST (replica_list.c). */
 void admin_shard_list_command(struct server *s, struct client_ctx *c, const struct bytes *args,
                               uint32_t n_args);
-/* Executes KEYSPACE HEALTH (health.c). */
+/* Executes KEYSPACE HEALTH (status/health_check.c). */
 void admin_keyspace_health_command(struct server *s, struct client_ctx *c, const struct bytes *args,
                                    uint32_t n_args);
 

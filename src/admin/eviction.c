@@ -2,7 +2,7 @@
 /* Sums the usage of a keyspace, and adds it to KEYSPACE INFO. See eviction.h. */
 #include "admin/eviction.h"
 
-#include "admin/status/mirror_status.h"
+#include "admin/mirror_status.h"
 #include "controller/reshard/control.h"
 #include "meta/record.h"
 #include "route/request/authorize.h"

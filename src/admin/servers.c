@@ -3,7 +3,7 @@
  * number of replicas that the cluster metadata assigns to it, and the progress of a drain
  * or removal. */
 #include "admin/admin.h"
-#include "admin/status/status.h"
+#include "admin/member.h"
 #include "peer/clock_sync.h"
 #include "peer/links.h"
 #include "peer/tls_failure.h"

@@ -3,7 +3,7 @@
 #include "http/routes.h"
 
 #include "admin/health/availability.h"
-#include "admin/metrics.h"
+#include "admin/status/metrics.h"
 #include "admin/status/status.h"
 #include "base/text.h"
 #include "http/assets.h"

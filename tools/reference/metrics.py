@@ -37,6 +37,6 @@ for name, kind, *_ in rows("keyspace-metric") + rows("metric") + rows("export"):
     implied = ("COUNTER" if name.endswith("_total")
                else "HISTOGRAM" if name.endswith("_duration_seconds") else "GAUGE")
     assert kind.upper() == implied, f"the name {name} does not show that the metric is a {kind}"
-print_page("Metrics", "src/admin/stat.def", INTRODUCTION,
+print_page("Metrics", "src/admin/status/metric.def and src/admin/stat.def", INTRODUCTION,
            KEYSPACES, bullets(metric(*row) for row in rows("keyspace-metric")),
            "## Server", bullets(metric(*row) for row in rows("metric")))

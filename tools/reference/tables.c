@@ -83,6 +83,7 @@ static void print_info_fields(void)
 #define KEYSPACE_METRIC(name, type, scope, labels, help, ...)                                      \
     ROW("keyspace-metric", #name, #type, labels, help);
 #include "admin/stat.def"
+#include "admin/status/metric.def"
 }
 
 static void print_settings(void)

@@ -13,7 +13,6 @@
 #include "admin/health/name_list.h"
 #include "admin/health/quorum.h"
 #include "admin/health/regions.h"
-#include "admin/status/status_state.h"
 #include "base/hash.h"
 #include "meta/record.h"
 #include "peer/links.h"

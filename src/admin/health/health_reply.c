@@ -1,9 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Writes the reply to KEYSPACE HEALTH, and the sentence that summarizes a keyspace's health. */
+/* Writes the rows of KEYSPACE HEALTH, and the sentence that summarizes a keyspace's health. */
 #include "admin/admin.h"
 #include "admin/health/health.h"
 #include "admin/health/regions.h"
-#include "admin/status/status_state.h"
 
 static void append_failure_sentence(const struct health *h, const char *since, struct buf *out)
 {
@@ -70,22 +69,4 @@ void health_reply_row(struct server *s, const struct gather *g, const struct hea
     regions_write_health_fields(s, g, h->keyspace, r);
     reply_map_field_str(r, "cause", h->row.cause);
     buf_free(&text);
-}
-
-static void reply_keyspace_health(struct server *s, const struct gather *g, struct reply *r)
-{
-    struct health_list l = health_of_all_keyspaces(s, g);
-
-    reply_array(r, l.n);
-    for (uint32_t i = 0; i < l.n; i++) {
-        health_history_set_since(s, &l.items[i].row, s->wall);
-        health_reply_row(s, g, &l.items[i], READER_CLI, r);
-    }
-    health_list_free(s, &l);
-}
-
-void admin_keyspace_health_command(struct server *s, struct client_ctx *c, const struct bytes *args,
-                                   uint32_t n_args)
-{
-    admin_query_replicas(s, c, args, n_args, reply_keyspace_health);
 }

@@ -8,7 +8,9 @@
 #include <string.h>
 
 #include "admin/admin.h"
-#include "admin/status/status_state.h"
+#include "admin/health/facts.h"
+#include "admin/health/health_summary.h"
+#include "admin/member.h"
 #include "context/shell_command.h"
 #include "context/users.h"
 #include "meta/record.h"

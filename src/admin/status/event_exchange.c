@@ -174,9 +174,8 @@ static void store_server_profile(struct server *s, struct server_id from,
 {
     const struct status_profile *p = &r->as.profile;
     /* A server that has just joined may not be in the local metadata yet. */
-    struct status_member *m = p->server == from.v
-                                  ? status_get_member(s, from)
-                                  : hmap_find(&s->admin->status->members, p->server);
+    struct status_member *m = p->server == from.v ? status_get_member(s, from)
+                                                  : hmap_find(&s->admin->members, p->server);
 
     if (m == NULL || p->server == s->identity.server.v || p->http.len > META_ADDRESS_MAX) return;
     /* A server's own profile is newer than the copy that a third server has. */

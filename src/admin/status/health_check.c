@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Runs health checks, and remembers since when each keyspace has been in its state.
- * status_state.h says when a check runs.
+ * KEYSPACE HEALTH reports that time too. status_state.h says when a check runs.
  *
  * A check collects a report from every server, adds this server's statistics, assesses
  * the keyspaces, and writes the document if a client waits for one. Each step gets its own
@@ -61,7 +61,9 @@ static struct health_row *find_history_row(const struct health_history *h, uint3
     return lo < n && rows[lo].keyspace == keyspace ? &rows[lo] : NULL;
 }
 
-void health_history_set_since(struct server *s, struct health_row *row, struct wall_time at)
+/* Sets row->since, the time at which the health state began, from the earlier checks. `at` is the
+ * time that the row describes. */
+static void health_history_set_since(struct server *s, struct health_row *row, struct wall_time at)
 {
     struct status_state *status = s->admin->status;
     struct health_row *old = find_history_row(&status->history, row->keyspace);
@@ -314,4 +316,22 @@ bool health_check_step(struct server *s)
         break;
     }
     return true;
+}
+
+static void reply_keyspace_health(struct server *s, const struct gather *g, struct reply *r)
+{
+    struct health_list l = health_of_all_keyspaces(s, g);
+
+    reply_array(r, l.n);
+    for (uint32_t i = 0; i < l.n; i++) {
+        health_history_set_since(s, &l.items[i].row, s->wall);
+        health_reply_row(s, g, &l.items[i], READER_CLI, r);
+    }
+    health_list_free(s, &l);
+}
+
+void admin_keyspace_health_command(struct server *s, struct client_ctx *c, const struct bytes *args,
+                                   uint32_t n_args)
+{
+    admin_query_replicas(s, c, args, n_args, reply_keyspace_health);
 }

@@ -31,41 +31,6 @@ bool status_is_cluster_member(const struct server *s)
     return s->meta.has_cluster && (s->phase == PHASE_RUNNING || s->phase == PHASE_STOPPING);
 }
 
-bool status_read_host_text(const struct server *s, const char *name, char *out, size_t out_bytes)
-{
-    return s->config.config_get != NULL &&
-           s->config.config_get(s->config.host_ctx, name, out, out_bytes);
-}
-
-struct status_member *status_get_member(struct server *s, struct server_id id)
-{
-    struct hmap *members = &s->admin->status->members;
-    struct status_member *m = hmap_find(members, id.v);
-
-    if (m != NULL) return m;
-    m = mem_alloc_zeroed(s->mem, sizeof *m);
-    m->profile = buf_new(s->mem);
-    hmap_put(members, id.v, m);
-    return m;
-}
-
-struct status_profile status_server_profile(const struct server *s, struct server_id id)
-{
-    const struct status_state *status = s->admin->status;
-    const struct status_member *m = status == NULL ? NULL : hmap_find(&status->members, id.v);
-    struct status_record record;
-
-    if (m == NULL) return (struct status_profile){0};
-    struct cursor in = cursor_of(buf_bytes(&m->profile));
-    return status_record_next(&in, &record) ? record.as.profile : (struct status_profile){0};
-}
-
-struct bytes status_http_address(const struct server *s, struct server_id id)
-{
-    if (id.v == s->identity.server.v) return s->config.advertise_http;
-    return status_server_profile(s, id).http;
-}
-
 void status_schedule_health_check(struct server *s)
 {
     s->admin->status->check.has_changed = true;
@@ -164,7 +129,7 @@ void status_init(struct server *s)
 
     for (size_t i = 0; i < sizeof buffers / sizeof *buffers; i++)
         *buffers[i] = buf_new(s->mem);
-    status->members = hmap_new(s->mem);
+    s->admin->members = hmap_new(s->mem);
     status->timeline.keyspaces = hmap_new(s->mem);
     s->admin->status = status;
     peers_register_handler(s, MESSAGE_REPORT, handle_report_message);

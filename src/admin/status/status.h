@@ -27,8 +27,6 @@ void status_write_events_document(struct server *s, uint64_t after_id, struct bu
 /* Appends the /api/history document. */
 void status_write_history_document(const struct server *s, struct buf *out);
 
-/* Returns the HTTP address that server `id` last announced, or an empty text. */
-struct bytes status_http_address(const struct server *s, struct server_id id);
 /* Records for the event log that a new leader of `group` is known. */
 void status_on_leader_elected(struct server *s, struct group_id group, struct server_id leader);
 /* Schedules a health check, because the health may have changed. */

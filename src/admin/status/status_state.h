@@ -12,18 +12,15 @@
  * check also runs without a request: after anything has happened that can change the
  * health, and every few seconds while there is a problem. A healthy cluster in which
  * nothing happens runs no checks. In a large cluster, only 16 servers (the watchers) check
- * without a request.
- *
- * A profile holds the facts about a server that the cluster metadata lacks, such as the
- * HTTP address (struct status_profile). */
+ * without a request. */
 #pragma once
 
 #include "admin/health/diagnosis.h"
 #include "admin/health/health.h"
+#include "admin/member.h"
 #include "admin/status/status.h"
 #include "admin/status/traffic_history.h"
 #include "context/event_log.h"
-#include "wire/status_record.h"
 
 /* Begins the resolution of a conflict that quotes a script's error. Servers recognize such a
  * resolution in each other's reports by this text, so the text must not change. */
@@ -34,23 +31,6 @@ enum {
     STATUS_RECENT_MAX = 20,
     /* After a start, the other servers may need this long to connect. */
     STATUS_STARTUP_MS = 5000,
-};
-
-/* What this server knows about one member of the cluster, which may be itself. */
-struct status_member {
-    char name[META_NAME_MAX + 1];
-    enum meta_server_state state; /* 0 until the local metadata lists the member. */
-    struct buf profile;           /* The encoded STATUS_RECORD_PROFILE, or empty. */
-
-    /* The reachability that the event log shows. */
-    enum { MEMBER_UNKNOWN = 0, MEMBER_UP, MEMBER_DOWN } logged_reachability;
-    struct incarnation incarnation; /* The member's process when it was last up. */
-    struct instant missing_since;   /* 0 while the member is up. */
-
-    /* The connection on which the member has received this server's profile, and its
-     * events up to `sent_event_id`. */
-    struct conn_id sent_on_conn;
-    uint64_t sent_event_id;
 };
 
 struct timeline {
@@ -110,7 +90,6 @@ struct health_history {
 };
 
 struct status_state {
-    struct hmap members; /* Maps a server id to its struct status_member. */
     /* When the periodic work last ran, and since when it has run without a pause. */
     struct instant last_tick_at, awake_since;
     struct timeline timeline;
@@ -131,18 +110,11 @@ struct status_state {
 };
 
 /* ---- status.c ---- */
-/* Returns the member with this id, which is added if necessary. */
-struct status_member *status_get_member(struct server *s, struct server_id id);
-/* Returns the last profile of server `id`. All fields are empty if there is none. */
-struct status_profile status_server_profile(const struct server *s, struct server_id id);
-/* Reads a setting or another text that only the host knows. Returns false if there is no
- * such text. */
-bool status_read_host_text(const struct server *s, const char *name, char *out, size_t out_bytes);
 /* Returns whether this server has recovered its data and belongs to a cluster. */
 bool status_is_cluster_member(const struct server *s);
 
 /* ---- timeline.c ---- */
-/* Updates `members` and logs the changes of the cluster metadata, if there are any. */
+/* Updates the members and logs the changes of the cluster metadata, if there are any. */
 void timeline_log_meta_changes(struct server *s);
 /* Logs the changes of reachability and memory, and the recent elections. */
 void timeline_tick(struct server *s);
@@ -163,9 +135,6 @@ bool health_check_step(struct server *s);
 bool health_check_is_watcher(const struct server *s);
 /* Stops a running check. */
 void health_check_stop(struct server *s);
-/* Sets row->since, the time at which the health state began, from the earlier checks. `at` is the
- * time that the row describes. */
-void health_history_set_since(struct server *s, struct health_row *row, struct wall_time at);
 
 /* ---- status_stats.c ---- */
 /* Appends the status records with this server's statistics. */

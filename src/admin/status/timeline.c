@@ -138,7 +138,7 @@ void timeline_log_meta_changes(struct server *s)
     struct buf scratch = buf_new(s->mem);
 
     status->timeline.meta_version = s->meta.version_non_shard;
-    remove_matching_entries(s, &status->members, sizeof(struct status_member),
+    remove_matching_entries(s, &s->admin->members, sizeof(struct status_member),
                             log_if_server_removed);
     remove_matching_entries(s, &status->timeline.keyspaces, sizeof(struct known_keyspace),
                             log_if_keyspace_dropped);
@@ -383,13 +383,13 @@ void timeline_free(struct server *s)
     uint64_t at = 0, id;
     void *entry;
 
-    while (hmap_next(&status->members, &at, &id, &entry)) {
+    while (hmap_next(&s->admin->members, &at, &id, &entry)) {
         buf_free(&((struct status_member *)entry)->profile);
         mem_free(s->mem, entry, sizeof(struct status_member));
     }
     for (at = 0; hmap_next(&status->timeline.keyspaces, &at, &id, &entry);)
         mem_free(s->mem, entry, sizeof(struct known_keyspace));
-    hmap_free(&status->members);
+    hmap_free(&s->admin->members);
     hmap_free(&status->timeline.keyspaces);
     buf_free(&status->timeline.elections);
 }

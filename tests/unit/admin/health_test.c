@@ -9,7 +9,7 @@
 #include "../meta/meta_world.h"
 #include "admin/admin.h"
 #include "admin/health/headline.h"
-#include "admin/status/status_state.h"
+#include "admin/member.h"
 #include "server/module_states.h"
 #include "unit.h"
 
@@ -392,12 +392,11 @@ static void restart_command_matches_launch_method(void **state)
     };
     struct fixture *r = fixture_new(3, NULL);
     struct buf text = buf_new(&r->world.mem);
-    struct status_state status = {.members = hmap_new(&r->world.mem)};
     struct status_member n3 = {.profile = buf_new(&r->world.mem)};
 
     (void)state;
-    r->s.admin->status = &status;
-    hmap_put(&status.members, 3, &n3);
+    r->s.admin->members = hmap_new(&r->world.mem);
+    hmap_put(&r->s.admin->members, 3, &n3);
     for (size_t i = 0; i < sizeof cases / sizeof *cases; i++) {
         text.len = n3.profile.len = 0;
         status_record_put(&n3.profile, &(struct status_record){
@@ -412,7 +411,7 @@ static void restart_command_matches_launch_method(void **state)
     }
     buf_free(&text);
     buf_free(&n3.profile);
-    hmap_free(&status.members);
+    hmap_free(&r->s.admin->members);
     fixture_free(r);
 }
 

@@ -21,6 +21,7 @@ static const struct stat_row {
 #define METRIC(name_, type_, labels_, help_, ...) {#name_, MULTI_LINE, "", help_},
 #define KEYSPACE_METRIC(name_, type_, scope_, ...) METRIC(name_, type_, __VA_ARGS__)
 #include "admin/stat.def"
+#include "admin/status/metric.def"
 };
 enum { N_ROWS = sizeof rows / sizeof rows[0] };
 

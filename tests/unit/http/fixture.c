@@ -5,7 +5,7 @@
 #include <stdlib.h>
 
 #include "admin/health/availability.h"
-#include "admin/metrics.h"
+#include "admin/status/metrics.h"
 #include "admin/status/status.h"
 #include "base/hash.h"
 #include "context/users.h"

@@ -1,12 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Writes the METRIC rows of stat.def, which are the metrics with labels and the
+/* Writes the rows of metric.def, which are the metrics with labels and the
  * histograms. info.c writes the metrics that are also INFO fields.
  *
  * The text format requires the samples of one metric to be adjacent, so a scrape has three
  * phases: it sums the local replicas, collects one struct keyspace_series for each value of the
  * label `keyspace`, and writes the metrics. Keyspaces and servers may come and go between
  * two steps, so a scrape holds copies and ids, and no pointers into the cluster metadata. */
-#include "admin/metrics.h"
+#include "admin/status/metrics.h"
 
 #include <stdio.h>
 
@@ -14,8 +14,8 @@
 #include "admin/health/availability.h"
 #include "admin/health/regions.h"
 #include "admin/info.h"
+#include "admin/mirror_status.h"
 #include "admin/prometheus.h"
-#include "admin/status/mirror_status.h"
 #include "admin/status/registration_status.h"
 #include "admin/status/reshard_status.h"
 #include "admin/status/status.h"
@@ -451,7 +451,7 @@ static void put_certificate_times(const struct scrape *m, const char *suffix)
     }
 }
 
-/* ---- the rows of stat.def ---- */
+/* ---- the rows of metric.def ---- */
 
 #define METRIC(name_, type_, labels_, help_, samples_)                                             \
     static void put_##name_(const struct scrape *m, const struct keyspace_series *k)               \
@@ -462,7 +462,7 @@ static void put_certificate_times(const struct scrape *m, const char *suffix)
         samples_;                                                                                  \
     }
 #define KEYSPACE_METRIC(name_, type_, scope_, ...) METRIC(name_, type_, __VA_ARGS__)
-#include "admin/stat.def"
+#include "admin/status/metric.def"
 
 static const struct metric {
     const char *name, *type, *help;
@@ -474,7 +474,7 @@ static const struct metric {
     {#name_, #type_, help_, false, KEYSPACES, put_##name_},
 #define KEYSPACE_METRIC(name_, type_, scope_, labels_, help_, ...)                                 \
     {#name_, #type_, help_, true, scope_, put_##name_},
-#include "admin/stat.def"
+#include "admin/status/metric.def"
 };
 
 /* Writes the next metric, or only its samples for the next keyspace label. */

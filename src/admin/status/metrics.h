@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Produces the content of GET /metrics from the table in stat.def. A scrape uses only local
+/* Produces the content of GET /metrics from stat.def and metric.def. A scrape uses only local
  * state, and never waits for a disk or another server.
  *
  * Visiting 10,000 shards takes tens of milliseconds, because their state is not in the CPU's

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Summarizes the progress of a mirror's shards. See mirror_status.h. */
-#include "admin/status/mirror_status.h"
+#include "admin/mirror_status.h"
 
 /* An idle mirror records a contact every 5 seconds. A source may need longer to begin a
  * snapshot. */

@@ -7,7 +7,7 @@
 #include "cli/cli.h"
 #include "host/config/config_help.h"
 #include "host/host.h"
-#include "host/loop.h"
+#include "host/loop/loop.h"
 #include "host/os/memory.h"
 
 static void print_help(bool shows_all)

@@ -15,21 +15,21 @@
 #include <unistd.h>
 
 #include "host/config/config_rewrite.h"
+#include "host/config/launch.h"
+#include "host/credentials_reload.h"
 #include "host/disk/data_dir.h"
 #include "host/disk/rollback.h"
+#include "host/disk/usage.h"
 #include "host/engine/store_dir.h"
 #include "host/jobs/rdb_jobs.h"
 #include "host/jobs/supervisor.h"
-#include "host/loop.h"
+#include "host/loop/loop.h"
 #include "host/os/clock.h"
 #include "host/os/entropy.h"
-#include "host/os/launch.h"
 #include "host/os/log.h"
 #include "host/os/mac.h"
 #include "host/os/memory.h"
-#include "host/os/usage.h"
 #include "host/secret_files.h"
-#include "host/tls/credentials_reload.h"
 
 enum {
     /* File descriptors wanted for peer connections: two connections and one TLS handshake

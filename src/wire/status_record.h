@@ -69,7 +69,7 @@ struct status_profile {
     uint64_t server;
     uint64_t memory_limit, memory_available; /* In bytes; 0 if unlimited or unknown. */
     struct bytes http, data_directory;
-    struct bytes launch; /* How the server was started; see host/os/launch.h. */
+    struct bytes launch; /* How the server was started; see host/config/launch.h. */
 };
 
 /* The fields of a struct cluster_event. */

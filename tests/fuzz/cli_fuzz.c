@@ -10,7 +10,7 @@
 #include "cli/feed/cursor_file.h"
 #include "data/effect.h"
 #include "data/mirror_cursor.h"
-#include "host/members_file.h"
+#include "host/disk/members_file.h"
 #include "mem_test_alloc.h"
 #include "memory_file.h"
 #include "migrate/source/address.h"

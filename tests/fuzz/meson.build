@@ -60,7 +60,7 @@ foreach name : [
     'host/config/config_edit', 'host/config/config_hint', 'host/config/config_parse',
     'host/config/config_problems', 'host/config/extra_ports',
     'host/config/redis_directive', 'host/config/text_file',
-    'host/members_file', 'host/os/clock', 'host/os/entropy',
+    'host/disk/members_file', 'host/os/clock', 'host/os/entropy',
     'libclient/job_mode', 'libclient/manifest',
     'libclient/publish_file', 'libclient/resp_client', 'migrate/convert/convert',
     'migrate/convert/convert_network', 'migrate/convert/convert_read',

@@ -260,7 +260,7 @@ host_unit_tests = [
         ['../libclient/job_mode.c', '../libclient/transport.c', '../libclient/resp_client.c', 'tls/certificate.c']
             + config_parser, [libssl, libcrypto]],
     ['host/io/proxy', ['host/io/proxy_test.c'],
-        ['io/proxy.c', 'io/queue.c', 'io/worker.c', 'net/busy_thread.c', 'net/conn.c', 'net/dial.c',
+        ['loop/io_proxy.c', 'io/queue.c', 'io/worker.c', 'net/busy_thread.c', 'net/conn.c', 'net/dial.c',
             'net/name_lookup.c', 'net/socket_batch.c',
          'net/tls_conn.c', 'net/tls_handshakes.c', 'net/uring_probe.c', 'os/memory.c', 'os/priority.c', 'tls/errors.c',
          'tls/session.c'] + config_parser, [libssl, libcrypto, liburing, libuv, threads]],

@@ -4,7 +4,7 @@
  * The command is meant to be copied and run as it is, by an operator in a hurry. So:
  *
  *  - The command contains no placeholder. Each server announces how it was started
- *    (host/os/launch.h), and the other servers remember that while the server is down.
+ *    (host/config/launch.h), and the other servers remember that while the server is down.
  *  - Every word is quoted for the shell. If a word is not printable, there is no command.
  *  - No command loses data or weakens a guarantee. A forced failover and `sennit recover`
  *    appear only in the advice, together with their conditions. */

@@ -4,7 +4,7 @@
  *      DIR/FORMAT       "sennit 2\n", the version of this layout
  *      DIR/LOCK         locked (flock) by the server, and contains its process id
  *      DIR/.gitignore   makes git ignore the whole directory
- *      DIR/admin.sock   the admin socket, while the server runs (net/admin_socket.c)
+ *      DIR/admin.sock   the admin socket, while the server runs (loop/admin_socket.c)
  *      DIR/wal/         WAL segments (wal-%08x) and the reserve file (wal_file.h)
  *      DIR/IDENTITY     what the server needs if its store is lost (engine/identity_file.h)
  *      DIR/store/       the files of the storage engine (engine/store_dir.h)

@@ -4,7 +4,7 @@
  *    socket ◄──► net ◄──► worker ◄══ two queues ══► proxy ◄──► core
  *    └────────  I/O thread  ───┘                    └─ event loop ┘
  *
- * The *worker* (worker.h) owns a connection's socket and TLS state. The *proxy* (proxy.h)
+ * The *worker* (worker.h) owns a connection's socket and TLS state. The *proxy* (loop/io_proxy.h)
  * represents the connection to the core. Neither side waits for the other.
  *
  * The core counts the memory of its client buffers, but not the bytes between the threads.

@@ -14,7 +14,7 @@
 #include "base/text.h"
 #include "context/rdb_host.h"
 #include "host/jobs/child.h"
-#include "host/loop_state.h"
+#include "host/loop/loop_state.h"
 #include "host/os/allocation.h"
 
 enum { POLL_MS = 10, PIPE_BYTES = 1 << 20, READ_BYTES = 256 << 10 };

@@ -7,7 +7,7 @@
  * functions. */
 #pragma once
 
-#include "host/loop.h"
+#include "host/loop/loop.h"
 
 struct rdb_jobs;
 

@@ -9,7 +9,7 @@
 
 #include "base/minmax.h"
 #include "host/jobs/command_line.h"
-#include "host/loop_state.h"
+#include "host/loop/loop_state.h"
 #include "host/os/allocation.h"
 
 enum {

@@ -7,7 +7,7 @@
  * directory is shared. Only the event loop's thread calls these functions. */
 #pragma once
 
-#include "host/loop.h"
+#include "host/loop/loop.h"
 
 struct supervisor;
 

@@ -3,7 +3,7 @@
  * loop has a net, and so has each I/O thread (host/io/worker.h). Both run the same code.
  *
  * A net reports to its owner through struct net_events. The event loop passes the events
- * to the core (core_events.c), and an I/O thread writes them into a queue.
+ * to the core (loop/core_events.c), and an I/O thread writes them into a queue.
  *
  * A connection is in net->conns from its creation until conn_close(). Only the owner's
  * thread may use a net and its connections. */
@@ -13,11 +13,30 @@
 
 #include "base/client_port.h"
 #include "base/hmap.h"
+#include "context/action.h"
 #include "host/net/busy_thread.h"
 #include "host/net/socket_batch.h"
 #include "host/net/tls_state.h"
 
 enum {
+    /* Descriptors reserved for peers, HTTP, the WAL, the store and the threads. */
+    FDS_RESERVED = 512,
+    /* How many of the FDS_RESERVED descriptors may be used for client connections beyond
+     * --maxclients, so that an operator can still connect. */
+    FDS_OPERATORS = 128,
+    /* Further reserved descriptors that only the admin socket may use. */
+    FDS_ADMIN = 16,
+    /* Further reserved descriptors for clients in the TLS handshake. */
+    FDS_HANDSHAKES = 32,
+    FDS_PER_IO_THREAD = 10, /* Reserved in addition to FDS_RESERVED. */
+    SEND_COPY_MAX = 256 << 10,
+    /* Replaces SEND_COPY_MAX for client connections. The limit is small because there are many
+     * clients, and the core cannot count or share the copied bytes. With TLS, the limit is one
+     * record. */
+    CLIENT_SEND_COPY_MAX = 512,
+    DIAL_TIMEOUT_MS = 2000,
+    /* How long a closing connection may take to write its remaining output. */
+    LINGER_TIMEOUT_MS = 1000,
     /* The size of a read when many sockets are read with one system call. */
     NET_SLICE_BYTES = 16 << 10,
     NET_ADDRESS_TEXT_MAX = INET6_ADDRSTRLEN + 10,
@@ -123,6 +142,8 @@ struct net_events {
     /* A client whose socket is full has read some of its output. */
     void (*on_read_progress)(struct host_conn *c);
     void (*on_tls_failed)(struct host_conn *c, const struct tls_error *error);
+    /* An outgoing connection falls back to plain text. NULL in a net without peer connections. */
+    void (*on_tls_fallback)(struct host_conn *c);
     /* The connection is broken, and `on_closing` follows. May be NULL. */
     void (*on_lost)(struct host_conn *c, const char *why);
     /* conn_close() is about to close the socket. This is the connection's last event. */

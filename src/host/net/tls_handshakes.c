@@ -391,7 +391,7 @@ static void on_plain_text_peer(struct tls_handshake *h)
                         "the other side does not use TLS, but tls-peers is require");
         return;
     }
-    tls_report_fallback(c);
+    c->net->events->on_tls_fallback(c);
     tls_handshake_free(c);
     free_tls_session(c);
     dial_again_without_tls(c);

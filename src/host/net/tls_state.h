@@ -6,7 +6,7 @@
 #include <uv.h>
 
 #include "base/dlist.h"
-#include "host/loop.h"
+#include "host/config/config.h"
 #include "host/net/socket_batch.h"
 #include "host/tls/credentials.h"
 #include "host/tls/session.h"
@@ -93,7 +93,3 @@ void tls_conns_flush(struct net *net);
 /* Returns the ciphertext that ends a connection: `plain`, then close_notify. The caller
  * must free the result. */
 struct tls_output tls_conn_encrypt_final_output(struct host_conn *c, struct bytes plain);
-
-/* ---- net/tls_report.c ---- */
-/* Logs, at a limited rate, that an outgoing connection falls back to plain text. */
-void tls_report_fallback(struct host_conn *c);

@@ -17,7 +17,7 @@
 #include <unistd.h>
 
 #include "base/prng.h"
-#include "host/loop_state.h"
+#include "host/loop/loop_state.h"
 #include "host/os/clock.h"
 
 enum {
@@ -131,12 +131,6 @@ void tls_report_failure(struct loop *loop, struct conn_id id, enum conn_kind kin
                         const char *address, const struct tls_error *error)
 {
     (void)loop, (void)id, (void)kind, (void)address, (void)error;
-    fail();
-}
-
-void tls_report_fallback(struct host_conn *c)
-{
-    (void)c;
     fail();
 }
 

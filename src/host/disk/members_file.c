@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Reads and rewrites --members-file. See members_file.h. */
-#include "host/members_file.h"
+#include "host/disk/members_file.h"
 
 #include <errno.h>
 #include <fcntl.h>

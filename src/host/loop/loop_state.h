@@ -15,8 +15,8 @@
 #include "host/disk/rollback.h"
 #include "host/disk/wal_thread.h"
 #include "host/engine/fetch_threads.h"
-#include "host/io/proxy.h"
-#include "host/loop.h"
+#include "host/loop/io_proxy.h"
+#include "host/loop/loop.h"
 #include "host/net/net.h"
 #include "host/os/fatal.h"
 #include "host/os/stall_log.h"
@@ -137,7 +137,7 @@ struct loop {
  * server has exited, in which case the event must be dropped. */
 bool loop_begin_event(struct loop *loop, const char *what, uint64_t a, uint64_t b);
 
-/* ---- net/listen.c ---- */
+/* ---- loop/listen.c ---- */
 /* Binds the port on every address of the endpoint's host name that belongs to this
  * machine. On failure, returns false and writes an error that names `flag` to `why`. */
 MUST_USE bool listeners_bind(struct listeners *l, struct loop *loop,
@@ -150,7 +150,7 @@ MUST_USE bool listeners_listen(struct listeners *l, uv_connection_cb on_connecti
 /* Closes all listening sockets in `l`. */
 void listeners_close(struct listeners *l);
 
-/* ---- net/http_listener.c ---- */
+/* ---- loop/http_listener.c ---- */
 /* Starts listening for HTTP, unless --http is off. If the default address cannot be used,
  * logs a warning and returns true. If an explicit address cannot be used, returns false
  * and writes an error to `why`. */
@@ -159,13 +159,13 @@ MUST_USE bool http_listener_open(struct loop *loop, const struct config *c,
 /* Stops listening for HTTP. Open connections are not affected. */
 void http_listener_close(struct loop *loop);
 
-/* ---- net/admin_socket.c ---- */
+/* ---- loop/admin_socket.c ---- */
 /* Creates the admin socket and starts accepting connections, or logs a warning. */
 void admin_socket_open(struct loop *loop);
 /* Closes and removes the admin socket, if it is open. */
 void admin_socket_close(struct loop *loop);
 
-/* ---- net/accept.c ---- */
+/* ---- loop/accept.c ---- */
 /* Accepts the connection that libuv has reported with `status`. Returns NULL on failure.
  * The caller must call conn_on_connected() or conn_refuse(). */
 struct host_conn *conn_accept(uv_stream_t *listener, int status, enum conn_kind kind);
@@ -177,13 +177,15 @@ bool accept_has_descriptor(struct loop *loop, const struct host_conn *c);
 /* Returns whether clients also use the descriptors that are kept for TLS handshakes. */
 bool accept_is_short_of_descriptors(const struct loop *loop);
 
-/* ---- net/core_events.c ---- */
+/* ---- loop/core_events.c ---- */
 /* Passes the events of loop->net to the core. */
 extern const struct net_events core_events;
 
-/* ---- net/tls_report.c ---- */
+/* ---- loop/tls_report.c ---- */
 /* Counts a failure of the connection with `address`, and logs it at a limited rate. */
 void tls_report_failure(struct loop *loop, struct conn_id id, enum conn_kind kind,
                         const char *address, const struct tls_error *error);
+/* Logs, at a limited rate, that an outgoing connection falls back to plain text. */
+void tls_report_fallback(struct host_conn *c);
 /* Updates the number of open connections when one opens (`is_open`) or closes. */
 void tls_count_open_conn(struct loop *loop, enum conn_kind kind, bool uses_tls, bool is_open);

@@ -1,12 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Reloads the credentials. See credentials_reload.h. */
-#include "host/tls/credentials_reload.h"
+#include "host/credentials_reload.h"
 
 #include <stdlib.h>
 #include <time.h>
 
 #include "base/hash.h"
-#include "host/loop_state.h"
+#include "host/loop/loop_state.h"
 #include "host/os/allocation.h"
 
 /* A failed load is repeated once after this time. The first attempt may have read the old

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Opens the HTTP port and accepts its connections. The functions are declared in
- * host/loop_state.h.
+ * host/loop/loop_state.h.
  *
  * The core limits the number of HTTP connections by closing old ones, which happens only
  * at the end of an iteration. This file therefore accepts connections in small batches. A
@@ -10,7 +10,7 @@
 #include <string.h>
 #include <unistd.h>
 
-#include "host/loop_state.h"
+#include "host/loop/loop_state.h"
 #include "host/net/port_offer.h"
 
 enum { BATCH_CONNECTIONS = 32, BATCH_MS = 10 };

@@ -4,7 +4,7 @@
 #include <stdio.h>
 #include <string.h>
 
-#include "host/loop_state.h"
+#include "host/loop/loop_state.h"
 #include "host/net/port_offer.h"
 
 enum { BACKLOG = 1024 };

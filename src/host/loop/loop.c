@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Runs the event loop iterations, performs the core's actions, and handles timers and
  * signals. See loop.h. */
-#include "host/loop.h"
+#include "host/loop/loop.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -17,7 +17,7 @@
 
 #include "base/file_error.h"
 #include "base/minmax.h"
-#include "host/loop_state.h"
+#include "host/loop/loop_state.h"
 #include "host/os/allocation.h"
 #include "host/os/clock.h"
 

@@ -14,7 +14,7 @@
  *
  * All libuv objects belong to the thread that calls loop_run().
  *
- * The core limits the number of clients. The loop also keeps FDS_RESERVED descriptors
+ * The core limits the number of clients. The loop also keeps FDS_RESERVED (net/net.h) descriptors
  * free for peers, the WAL and the store. If a socket does not accept all output, the loop
  * copies at most SEND_COPY_MAX bytes of the rest, and the core keeps the remainder.
  *
@@ -22,38 +22,20 @@
  * (net/tls_handshakes.c), and encrypts and decrypts the data (net/tls_conn.c).
  *
  * With --io-threads, other threads do this socket and TLS work for the connections of the
- * client port (io/proxy.h). */
+ * client port (loop/io_proxy.h). */
 #pragma once
 
 #include "host/config/config.h"
 #include "host/config/reload.h"
 #include "host/disk/data_dir.h"
 #include "host/disk/job_thread.h"
+#include "host/disk/members_file.h"
 #include "host/engine/kv_rocksdb.h"
-#include "host/members_file.h"
 #include "host/os/audit_file.h"
 #include "host/os/log.h"
 #include "server/server.h"
 
 enum {
-    /* Descriptors reserved for peers, HTTP, the WAL, the store and the threads. */
-    FDS_RESERVED = 512,
-    /* How many of the FDS_RESERVED descriptors may be used for client connections beyond
-     * --maxclients, so that an operator can still connect. */
-    FDS_OPERATORS = 128,
-    /* Further reserved descriptors that only the admin socket may use. */
-    FDS_ADMIN = 16,
-    /* Further reserved descriptors for clients in the TLS handshake. */
-    FDS_HANDSHAKES = 32,
-    FDS_PER_IO_THREAD = 10, /* Reserved in addition to FDS_RESERVED. */
-    SEND_COPY_MAX = 256 << 10,
-    /* Replaces SEND_COPY_MAX for client connections. The limit is small because there are many
-     * clients, and the core cannot count or share the copied bytes. With TLS, the limit is one
-     * record. */
-    CLIENT_SEND_COPY_MAX = 512,
-    DIAL_TIMEOUT_MS = 2000,
-    /* How long a closing connection may take to write its remaining output. */
-    LINGER_TIMEOUT_MS = 1000,
     /* A WAL operation that takes this long is logged as a warning. */
     SLOW_DISK_MS = 1000,
     LOOP_ERROR_MAX = 1024,

@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Counts and logs TLS events, and supplies the counters to INFO and the metrics. The
- * functions are declared in tls_state.h, host/loop_state.h and host/loop.h. */
+ * functions are declared in loop_state.h and loop.h. */
 #include <stdio.h>
 
 #include "context/notice.h"
-#include "host/loop_state.h"
+#include "host/loop/loop_state.h"
 #include "peer/events.h"
 
 /* Returns the key by which TLS log lines are rate-limited. The key includes the remote port only

@@ -2,7 +2,7 @@
 /* Passes the events of the event loop's own connections to the core. struct net_events in
  * net.h describes the events. */
 #include "context/password.h"
-#include "host/loop_state.h"
+#include "host/loop/loop_state.h"
 
 /* Maximum number of incoming peer connections. This allows for all cluster members, plus
  * connections that the core is about to close. */
@@ -176,6 +176,7 @@ const struct net_events core_events = {
     .on_writable = on_conn_writable,
     .on_read_progress = on_read_progress,
     .on_tls_failed = on_tls_failed,
+    .on_tls_fallback = tls_report_fallback,
     .on_lost = on_conn_lost,
     .on_closing = on_conn_closing,
     .is_short_of_descriptors = is_short_of_descriptors,

@@ -7,7 +7,7 @@
  * valid. The result replaces the credentials in place, unless its digest is the same. */
 #pragma once
 
-#include "host/loop.h"
+#include "host/loop/loop.h"
 #include "host/tls/credentials.h"
 
 struct tls_reload;

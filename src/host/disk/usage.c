@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Implements the thread that measures disk and descriptor use. See usage.h. */
-#include "host/os/usage.h"
+#include "host/disk/usage.h"
 
 #include <dirent.h>
 #include <errno.h>

@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Accepts connections, keeps clients from using up the file descriptors, and passes
- * clients on to the I/O threads. The functions are declared in host/loop_state.h. */
+ * clients on to the I/O threads. The functions are declared in host/loop/loop_state.h. */
 #include <fcntl.h>
 #include <sys/resource.h>
 
-#include "host/loop_state.h"
+#include "host/loop/loop_state.h"
 #include "host/os/clock.h"
 
 /* Logs a failed accept, at most once a minute. When descriptors run out, libuv uses a

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The proxy is the event loop's side of the I/O threads. It turns the core's actions into
  * messages for the workers, and their messages into events for the core, so the core cannot
- * distinguish these clients from the event loop's own. protocol.h describes the messages.
+ * distinguish these clients from the event loop's own. io/protocol.h describes the messages.
  *
  * Only the event loop's thread calls these functions. The functions that take a connection
  * id ignore an unknown id. No message reaches a worker before io_proxy_publish(). */

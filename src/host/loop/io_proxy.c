@@ -1,13 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Connects the core to the clients of the I/O threads. See proxy.h and protocol.h. */
-#include "host/io/proxy.h"
+/* Connects the core to the clients of the I/O threads. See io_proxy.h and io/protocol.h. */
+#include "host/loop/io_proxy.h"
 
 #include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
 
 #include "base/mutation.h"
-#include "host/loop_state.h"
+#include "host/loop/loop_state.h"
 #include "host/os/allocation.h"
 #include "host/os/memory.h"
 #include "host/os/priority.h"

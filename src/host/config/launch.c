@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Finds out from /proc and the environment how this process was started. See launch.h. */
-#include "host/os/launch.h"
+#include "host/config/launch.h"
 
 #include <limits.h>
 #include <stdio.h>

@@ -2,7 +2,7 @@
 /* Listens on admin.sock in the data directory. Root and the server's own user can connect
  * there without a password, because they can already read the data files. Both the file's
  * mode and the credentials of each connection are checked, since the mode can be changed
- * by accident. The functions are declared in host/loop_state.h.
+ * by accident. The functions are declared in host/loop/loop_state.h.
  *
  * The server also works without the socket, so a failure is only a warning. */
 #include <errno.h>
@@ -10,7 +10,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-#include "host/loop_state.h"
+#include "host/loop/loop_state.h"
 #include "host/net/unix_socket.h"
 
 enum { BACKLOG = 1024 };

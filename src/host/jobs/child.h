@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Runs `sennit job ...` (cli/job_command.c) as a child process, without blocking.
+/* Runs `sennit job ...` (cli/commands/job_command.c) as a child process, without blocking.
  *
  * The child executes the server's own image, even if an upgrade has replaced the file. It has its
  * own process group, no SENNIT_* variables, and no descriptors but its standard ones. It dies with

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Implements `sennit config reload`. */
-#include "cli/config_reload.h"
+#include "cli/commands/config_reload.h"
 
 #include <signal.h>
 #include <stdio.h>

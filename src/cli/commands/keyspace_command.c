@@ -6,9 +6,9 @@
 #include <string.h>
 
 #include "cli/cli.h"
-#include "cli/keyspace_check.h"
-#include "cli/keyspace_preview.h"
-#include "cli/keyspace_reshard.h"
+#include "cli/commands/keyspace_check.h"
+#include "cli/commands/keyspace_preview.h"
+#include "cli/commands/keyspace_reshard.h"
 #include "cli/status/multi_status.h"
 #include "cli/status/paxos_status.h"
 #include "libclient/cluster_link.h"

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Decides whether a server can be stopped safely. safe_stop.h has the rules. */
-#include "cli/safe_stop.h"
+#include "cli/commands/safe_stop.h"
 
 #include <stdarg.h>
 #include <stdio.h>

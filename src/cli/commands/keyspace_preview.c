@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Implements `sennit keyspace alter ... --dry-run`. */
-#include "cli/keyspace_preview.h"
+#include "cli/commands/keyspace_preview.h"
 
 #include <ctype.h>
 #include <stdarg.h>

@@ -7,7 +7,7 @@
 #include <string.h>
 
 #include "cli/cli.h"
-#include "cli/config_reload.h"
+#include "cli/commands/config_reload.h"
 #include "host/config/config_files.h"
 #include "host/config/config_help.h"
 #include "host/os/allocation.h"

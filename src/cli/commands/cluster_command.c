@@ -9,8 +9,8 @@
 #include <string.h>
 
 #include "cli/cli.h"
-#include "cli/cluster_init.h"
-#include "cli/cluster_wait.h"
+#include "cli/commands/cluster_init.h"
+#include "cli/commands/cluster_wait.h"
 #include "cli/setup/setup_command.h"
 #include "libclient/cluster_link.h"
 #include "libclient/output/json_print.h"

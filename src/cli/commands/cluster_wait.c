@@ -1,12 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Implements the options, polling loop and output of `sennit cluster wait`. */
-#include "cli/cluster_wait.h"
+#include "cli/commands/cluster_wait.h"
 
 #include <stdio.h>
 #include <string.h>
 
 #include "base/text.h"
-#include "cli/safe_stop.h"
+#include "cli/commands/safe_stop.h"
 #include "libclient/output/json_print.h"
 #include "libclient/output/units.h"
 

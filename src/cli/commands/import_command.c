@@ -5,7 +5,7 @@
 
 #include "base/text.h"
 #include "cli/cli.h"
-#include "cli/import_source_options.h"
+#include "cli/commands/import_source_options.h"
 #include "migrate/import.h"
 
 static const char help[] =

@@ -3,7 +3,7 @@
  * cluster link polls KEYSPACE INFO meanwhile. A resharding outlives both the command's timeout and
  * the server that received the command. In those cases, KEYSPACE INFO of any server shows the
  * result. */
-#include "cli/keyspace_reshard.h"
+#include "cli/commands/keyspace_reshard.h"
 
 #include <poll.h>
 #include <stdio.h>

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Turns --from and the --from-... options into addresses and credentials. */
-#include "cli/import_source_options.h"
+#include "cli/commands/import_source_options.h"
 
 #include <stdlib.h>
 

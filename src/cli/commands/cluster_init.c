@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Implements the polling loop and the output of `sennit cluster init`. */
-#include "cli/cluster_init.h"
+#include "cli/commands/cluster_init.h"
 
 #include <stdio.h>
 #include <string.h>

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Implements `sennit keyspace check`. */
-#include "cli/keyspace_check.h"
+#include "cli/commands/keyspace_check.h"
 
 #include <stdio.h>
 

@@ -239,7 +239,7 @@ engine = ['engine/directory.c', 'engine/fetch_results.c', 'engine/identity_file.
 engine_support = ['host/engine/files.c', 'store/disk/sample_records.c']
 engine_libraries = [rocksdb, lz4, threads]
 object_store = ['../libclient/job_mode.c', '../libclient/publish_file.c', '../libclient/retry.c', 'config/text_file.c', 'os/clock.c',
-    'os/entropy.c', 'os/memory.c', 'os/priority.c']
+    'os/entropy.c', 'os/memory.c', 'os/priority.c', '../backup/open_store.c']
 foreach name : ['directory', 'frame', 'object_store', 'reader', 's3/bucket', 's3/client', 's3/config',
     's3/credential_process', 's3/curl_library', 's3/signature', 's3/text', 's3/upload', 's3/uploader',
     's3/downloader', 's3/range', 's3/read_cache', 'secret_file', 'writer']

@@ -119,7 +119,7 @@ static int parse_backup_options(struct backup_options *opts, int n, const char *
         {"--keep", .value = &opts->keep, .value_hint = "a duration"},
         {"--segment-size", .value = &opts->segment_size, .value_hint = "a size"},
         VERIFY_OPTIONS(&opts->verification),
-        /* For the job that the cluster runs (backup/archive/writer_claim.h). */
+        /* For the job that the cluster runs (backup/archive/write/writer_claim.h). */
         {"--epoch", .value = &opts->epoch, .value_hint = "a number"},
         {"--list", .flag = &opts->list},
         {"--accept-source", .flag = &opts->accepts_source},

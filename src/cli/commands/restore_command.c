@@ -3,7 +3,7 @@
 #include <string.h>
 
 #include "backup/archive/timestamp.h"
-#include "backup/restore.h"
+#include "backup/restore/restore.h"
 #include "cli/cli.h"
 #include "cli/connection.h"
 #include "host/os/clock.h"

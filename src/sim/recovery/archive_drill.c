@@ -13,7 +13,7 @@
 
 #include "backup/archive/archive.h"
 #include "backup/archive/timestamp.h"
-#include "backup/restore.h"
+#include "backup/restore/restore.h"
 #include "base/minmax.h"
 #include "controller/retention/cluster_job.h"
 #include "controller/retention/registrations.h"

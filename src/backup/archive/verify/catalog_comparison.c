@@ -5,7 +5,7 @@
 #include <stdio.h>
 
 #include "backup/archive/catalog_keys.h"
-#include "backup/archive/cluster_recorder.h"
+#include "backup/archive/write/cluster_recorder.h"
 #include "base/hash.h"
 
 /* The values are part of the id, so that two changes at the moments of two snapshots are not taken

@@ -4,7 +4,7 @@
 #pragma once
 
 #include "backup/archive/archive.h"
-#include "backup/archive/restore_plan.h"
+#include "backup/archive/read/restore_plan.h"
 #include "backup/archive/verify/key_digests.h"
 
 /* Makes a suspect of each item that differs between the snapshot's `effects` and a plan for the

@@ -4,7 +4,7 @@
 
 #include <stdio.h>
 
-#include "backup/archive/cluster_recorder.h"
+#include "backup/archive/write/cluster_recorder.h"
 #include "base/hash.h"
 #include "base/minmax.h"
 #include "base/text.h"

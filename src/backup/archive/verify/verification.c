@@ -7,8 +7,8 @@
 #include <stdio.h>
 #include <sys/statvfs.h>
 
-#include "backup/archive/extract.h"
-#include "backup/archive/segment_replay.h"
+#include "backup/archive/read/extract.h"
+#include "backup/archive/read/segment_replay.h"
 #include "backup/archive/verify/catalog_comparison.h"
 #include "base/minmax.h"
 #include "libclient/report.h"

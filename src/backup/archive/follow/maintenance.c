@@ -1,14 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Schedules the checks and the deletions of an archive. See maintenance.h. */
-#include "backup/archive/maintenance.h"
+#include "backup/archive/follow/maintenance.h"
 
 #include <pthread.h>
 #include <signal.h>
 #include <stdatomic.h>
 #include <stdio.h>
 
-#include "backup/archive/extract.h"
-#include "backup/archive/prune.h"
+#include "backup/archive/follow/prune.h"
+#include "backup/archive/read/extract.h"
 #include "backup/archive/verify/verification.h"
 #include "base/minmax.h"
 #include "host/os/memory.h"

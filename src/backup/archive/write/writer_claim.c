@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Locks an archive and chooses a writer's epoch. See writer_claim.h. */
-#include "backup/archive/writer_claim.h"
+#include "backup/archive/write/writer_claim.h"
 
 #include <errno.h>
 #include <fcntl.h>

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Compares a backup's users with those of the cluster. See restore_warnings.h. */
-#include "backup/restore_warnings.h"
+#include "backup/restore/restore_warnings.h"
 
 #include <string.h>
 

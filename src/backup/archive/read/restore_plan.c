@@ -1,11 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Applies catalog entries, and turns the result into a manifest. See restore_plan.h. */
-#include "backup/archive/restore_plan.h"
+#include "backup/archive/read/restore_plan.h"
 
 #include <stdio.h>
 
 #include "backup/archive/catalog_keys.h"
-#include "backup/archive/segment_reader.h"
+#include "backup/archive/read/segment_reader.h"
 #include "data/effect.h"
 #include "data/rdb/dump.h"
 #include "data/rdb/file_writer.h"

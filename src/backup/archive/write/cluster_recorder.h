@@ -4,7 +4,7 @@
 #pragma once
 
 #include "backup/archive/archive.h"
-#include "backup/archive/segment_writer.h"
+#include "backup/archive/write/segment_writer.h"
 
 struct cluster_recorder {
     enum recorder_state state;

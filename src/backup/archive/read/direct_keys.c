@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Finds and writes the keys that need no temporary store. See direct_keys.h. */
-#include "backup/archive/direct_keys.h"
+#include "backup/archive/read/direct_keys.h"
 
 #include <sys/mman.h>
 

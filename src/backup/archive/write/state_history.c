@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Implements state_history.h. */
-#include "backup/archive/state_history.h"
+#include "backup/archive/write/state_history.h"
 
 /* Forgetting a state is safe, because an earlier one has fewer writes. */
 enum { STATES_MAX = 256 };

@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Loads and verifies generations. See stored_generation.h. */
-#include "backup/archive/stored_generation.h"
+#include "backup/archive/read/stored_generation.h"
 
 #include "backup/archive/format1/inspect.h"
-#include "backup/archive/segment_reader.h"
+#include "backup/archive/read/segment_reader.h"
 #include "libclient/report.h"
 
 /* Reads segment i, and applies its records to g->state if `applies` is set. */

@@ -11,8 +11,8 @@
  * checked, and starts a new generation. */
 #pragma once
 
-#include "backup/archive/stored_generation.h"
-#include "backup/archive/writer_claim.h"
+#include "backup/archive/read/stored_generation.h"
+#include "backup/archive/write/writer_claim.h"
 
 /* Checks the newest generation `g[0]` and its predecessor `g[1]`, whose number may be 0. Prints the
  * reason and returns false if the writer is refused. */

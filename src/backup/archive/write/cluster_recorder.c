@@ -4,14 +4,14 @@
  * Entries are written in the order in which they arrive, with one exception. The streams of a
  * keyspace that ADOPT has created are paused until `default` has delivered all writes to the
  * adopted keys, so that a restore can apply the entries in their order. */
-#include "backup/archive/cluster_recorder.h"
+#include "backup/archive/write/cluster_recorder.h"
 
 #include <stdio.h>
 #include <stdlib.h>
 
 #include "backup/archive/catalog_keys.h"
-#include "backup/archive/state_history.h"
-#include "backup/archive/takeover.h"
+#include "backup/archive/write/state_history.h"
+#include "backup/archive/write/takeover.h"
 #include "base/hash.h"
 #include "base/minmax.h"
 #include "data/effect.h"

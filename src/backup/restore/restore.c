@@ -10,20 +10,20 @@
  *    5. Restore the users, in one command. This comes last, because it may change or
  *       disable the user of the restore's own connections.
  *
- * A continuous backup is first turned into an ordinary one (backup/archive/extract.h).
+ * A continuous backup is first turned into an ordinary one (backup/archive/read/extract.h).
  *
  * Nothing is changed until step 1 has succeeded. The restored keys are new writes in the
  * target cluster's logs; the log positions of the source cluster are not carried over. */
-#include "backup/restore.h"
+#include "backup/restore/restore.h"
 
 #include <stdio.h>
 #include <string.h>
 
 #include "backup/archive/archive.h"
-#include "backup/archive/extract.h"
+#include "backup/archive/read/extract.h"
 #include "backup/load.h"
 #include "backup/metadata.h"
-#include "backup/restore_warnings.h"
+#include "backup/restore/restore_warnings.h"
 #include "base/hex.h"
 #include "base/minmax.h"
 #include "base/text.h"

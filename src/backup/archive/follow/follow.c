@@ -9,13 +9,13 @@
 #include <stdlib.h>
 #include <unistd.h>
 
-#include "backup/archive/cluster_recorder.h"
+#include "backup/archive/follow/maintenance.h"
 #include "backup/archive/format1/follow.h"
-#include "backup/archive/maintenance.h"
-#include "backup/archive/stored_generation.h"
-#include "backup/archive/takeover.h"
+#include "backup/archive/read/stored_generation.h"
 #include "backup/archive/timestamp.h"
-#include "backup/archive/writer_claim.h"
+#include "backup/archive/write/cluster_recorder.h"
+#include "backup/archive/write/takeover.h"
+#include "backup/archive/write/writer_claim.h"
 #include "base/minmax.h"
 #include "host/os/clock.h"
 #include "host/os/entropy.h"

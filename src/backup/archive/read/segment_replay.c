@@ -1,11 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Chooses the entries of a restore, and moves adopted keys. See segment_replay.h. */
-#include "backup/archive/segment_replay.h"
+#include "backup/archive/read/segment_replay.h"
 
 #include <stdio.h>
 
-#include "backup/archive/completeness_report.h"
-#include "backup/archive/direct_keys.h"
+#include "backup/archive/read/completeness_report.h"
+#include "backup/archive/read/direct_keys.h"
 #include "backup/archive/timestamp.h"
 #include "base/hash.h"
 #include "data/effect.h"

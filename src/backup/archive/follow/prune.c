@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Deletes old generations. See prune.h. */
-#include "backup/archive/prune.h"
+#include "backup/archive/follow/prune.h"
 
 #include <stdio.h>
 
-#include "backup/archive/stored_generation.h"
+#include "backup/archive/read/stored_generation.h"
 #include "base/minmax.h"
 
 /* S3 dates an object by the start of its upload, so the object may have later times. */

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Implements completeness_report.h. */
-#include "backup/archive/completeness_report.h"
+#include "backup/archive/read/completeness_report.h"
 
 #include <stdio.h>
 

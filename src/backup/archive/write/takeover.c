@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Checks that an archive belongs to a writer's source, and implements `sennit backup
  * --accept-source`. See takeover.h. */
-#include "backup/archive/takeover.h"
+#include "backup/archive/write/takeover.h"
 
 #include <stdio.h>
 

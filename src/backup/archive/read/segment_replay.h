@@ -7,9 +7,9 @@
  * verifies the segments and counts the keys (direct_keys.h). */
 #pragma once
 
+#include "backup/archive/read/restore_plan.h"
+#include "backup/archive/read/segment_reader.h"
 #include "backup/archive/replay.h"
-#include "backup/archive/restore_plan.h"
-#include "backup/archive/segment_reader.h"
 
 /* Rebuilds the keyspaces of the plan's manifest `m` in the first stores of `replay`, which must
  * have one more store. Adds the files of the keys that bypass the stores to `m`. Prints an error

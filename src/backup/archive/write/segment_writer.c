@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Writes segments to the object store. See segment_writer.h. */
-#include "backup/archive/segment_writer.h"
+#include "backup/archive/write/segment_writer.h"
 
 enum {
     BUFFER_BYTES = 256 << 10,

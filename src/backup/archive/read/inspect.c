@@ -3,8 +3,8 @@
 #include <stdio.h>
 
 #include "backup/archive/archive.h"
-#include "backup/archive/completeness_report.h"
-#include "backup/archive/stored_generation.h"
+#include "backup/archive/read/completeness_report.h"
+#include "backup/archive/read/stored_generation.h"
 #include "backup/archive/timestamp.h"
 #include "base/minmax.h"
 #include "host/os/memory.h"

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Chooses the generation for a restore, and runs the steps of its format. See extract.h. */
-#include "backup/archive/extract.h"
+#include "backup/archive/read/extract.h"
 
 #include <dirent.h>
 #include <errno.h>
@@ -11,7 +11,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-#include "backup/archive/segment_replay.h"
+#include "backup/archive/read/segment_replay.h"
 #include "backup/archive/timestamp.h"
 #include "base/hash.h"
 #include "base/minmax.h"

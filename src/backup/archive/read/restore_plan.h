@@ -3,7 +3,7 @@
  * have catalog entries are read. */
 #pragma once
 
-#include "backup/archive/stored_generation.h"
+#include "backup/archive/read/stored_generation.h"
 
 struct catalog_item {
     struct buf key, value;

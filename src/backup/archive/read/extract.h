@@ -8,7 +8,7 @@
 #pragma once
 
 #include "backup/archive/format1/extract.h"
-#include "backup/archive/restore_plan.h"
+#include "backup/archive/read/restore_plan.h"
 #include "backup/export_dir.h"
 
 struct archive_extraction {

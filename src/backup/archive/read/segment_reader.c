@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Decodes the records of segments, and distinguishes a growing segment from a truncated one. See
  * segment_reader.h. */
-#include "backup/archive/segment_reader.h"
+#include "backup/archive/read/segment_reader.h"
 
 #include "libclient/report.h"
 

@@ -17,8 +17,8 @@
 #include "mirror/feed/parse.h"
 #include "mirror/feed/streams.h"
 #include "mirror/legacy/legacy.h"
-#include "mirror/standby/plan.h"
-#include "mirror/standby/record.h"
+#include "mirror/target/plan.h"
+#include "mirror/target/record.h"
 
 #define STREAM BYTES_OF("__feed__:{k}:1:0123abcd")
 

@@ -67,7 +67,7 @@ foreach name : [
     'migrate/convert/convert_settings', 'migrate/convert/convert_state',
     'migrate/convert/convert_users', 'migrate/convert/user_denials', 'migrate/convert/user_rules',
     'migrate/psync_decoder', 'migrate/source/address', 'mirror/feed/parse',
-    'mirror/feed/streams', 'mirror/legacy/cursor', 'mirror/standby/plan', 'mirror/standby/record',
+    'mirror/feed/streams', 'mirror/legacy/cursor', 'mirror/target/plan', 'mirror/target/record',
 ]
     fuzz_host_sources += '../../src/' + name + '.c'
 endforeach

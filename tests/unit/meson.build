@@ -52,7 +52,7 @@ unit_tests = [
     ['libclient/output/text_table', ['../../src/libclient/output/text_table.c', 'libclient/output/text_table_test.c']],
     ['libclient/manifest', ['../../src/libclient/manifest.c', 'libclient/manifest_test.c']],
     ['libclient/output/units', ['../../src/libclient/output/units.c', 'libclient/output/units_test.c']],
-    ['mirror/cut_queue', ['../../src/mirror/feed/parse.c', '../../src/mirror/standby/cut_queue.c',
+    ['mirror/cut_queue', ['../../src/mirror/feed/parse.c', '../../src/mirror/feed/cut_queue.c',
                           'mirror/cut_queue_test.c']],
     ['crdt/cell', ['crdt/history.c', 'crdt/cell_model.c', 'crdt/cell_test.c']],
     ['crdt/cell_laws', ['crdt/history.c', 'crdt/cell_model.c', 'crdt/cell_laws_test.c']],

@@ -5,8 +5,8 @@
 #include "base/hash.h"
 #include "data/item.h"
 #include "libclient/tool_mutant.h"
-#include "mirror/standby/plan.h"
-#include "mirror/standby/record.h"
+#include "mirror/target/plan.h"
+#include "mirror/target/record.h"
 
 struct search {
     struct scanner *source, *target;

@@ -26,7 +26,7 @@ struct difference_request {
 };
 
 struct difference {
-    struct buf deletes, effects; /* Two plans (standby/plan.h), to be applied in this order. */
+    struct buf deletes, effects; /* Two plans (target/plan.h), to be applied in this order. */
     struct buf request_ids;      /* A third plan, with the request ids of MODE raft or primary. */
     struct buf streams;          /* The source's streams, at the ends of their snapshots. */
     uint64_t n_keys;             /* The number of keys that the plans change. */

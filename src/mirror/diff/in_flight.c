@@ -5,7 +5,6 @@
 #include "base/minmax.h"
 #include "base/text.h"
 #include "mirror/feed/parse.h"
-#include "mirror/standby/session.h"
 
 enum { POLL_MS = 100, TIMELESS_ENTRIES_MAX = 500 };
 

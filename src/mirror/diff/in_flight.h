@@ -6,7 +6,7 @@
 #pragma once
 
 #include "mirror/diff/scanner.h"
-#include "mirror/standby/target.h"
+#include "mirror/target/target.h"
 
 struct log_mark {
     struct buf positions; /* For each stream: blob name, blob id. */

@@ -6,7 +6,7 @@
 #include "base/text.h"
 #include "libclient/report.h"
 #include "mirror/diff/compare.h"
-#include "mirror/standby/source.h"
+#include "mirror/feed/source.h"
 
 enum { ATTEMPTS_MAX = 3, RETRY_PAUSE_MS = 1000 };
 

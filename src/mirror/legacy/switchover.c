@@ -1,11 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Implements the steps of `sennit mirror --switch` (mirror/switch.h) below feature level 5. The
- * target has every write when its cursors are at the ends of the source's logs. Those clusters
+/* Implements the steps of `sennit mirror --switch` (mirror/switch/switch.h) below feature level 5.
+ * The target has every write when its cursors are at the ends of the source's logs. Those clusters
  * cannot be compared. */
 #include <stdio.h>
 
 #include "mirror/legacy/legacy.h"
-#include "mirror/switch.h"
+#include "mirror/switch/switch.h"
 
 struct legacy_switch {
     struct mirror_switch base;

@@ -3,9 +3,9 @@
 
 #include "libclient/report.h"
 #include "mirror/legacy/legacy.h"
-#include "mirror/standby/options.h"
 #include "mirror/standby/rewind.h"
 #include "mirror/standby/session.h"
+#include "mirror/target/options.h"
 
 struct contents {
     bool has_state;       /* The keyspace has a record with positions. */
@@ -14,13 +14,6 @@ struct contents {
     bool is_partial;      /* The first snapshot is not complete. */
     bool has_other_source;
 };
-
-bool get_saved_state(const struct target_keyspace *k, struct keyspace_state *out)
-{
-    /* The record of a keyspace without a leader is in `default`, and so outlives a DROP. */
-    return k->exists && (k->has_leader || k->record.first_shard == k->first_shard) &&
-           keyspace_state_decode(k->record.body, out);
-}
 
 static struct contents inspect_contents(const struct session *s, const struct target_keyspace *k)
 {

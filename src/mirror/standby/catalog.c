@@ -6,9 +6,9 @@
 #include "mirror/feed/parse.h"
 #include "mirror/standby/handback.h"
 #include "mirror/standby/limits.h"
-#include "mirror/standby/options.h"
 #include "mirror/standby/session.h"
 #include "mirror/standby/suspension.h"
+#include "mirror/target/options.h"
 
 #define CARRIED_USER "user/"
 

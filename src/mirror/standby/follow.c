@@ -5,9 +5,9 @@
 #include "libclient/tool_mutant.h"
 #include "mirror/feed/parse.h"
 #include "mirror/standby/limits.h"
-#include "mirror/standby/options.h"
 #include "mirror/standby/session.h"
 #include "mirror/standby/suspension.h"
+#include "mirror/target/options.h"
 
 enum {
     POLL_MS = 100,

@@ -17,8 +17,8 @@
  * RECORD_AT_CUT while any pages are garbage. */
 #pragma once
 
-#include "mirror/standby/plan.h"
-#include "mirror/standby/target.h"
+#include "mirror/target/plan.h"
+#include "mirror/target/target.h"
 
 enum {
     JOURNAL_PAGE_BYTES = 1 << 20,

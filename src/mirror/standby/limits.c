@@ -12,7 +12,7 @@
 #include "meta/meta.h"
 #include "meta/region_option.h"
 #include "mirror/feed/streams.h"
-#include "mirror/standby/options.h"
+#include "mirror/target/options.h"
 
 enum { FULL_CACHE_MARGIN_DIVISOR = 20 }; /* A full cache may exceed its limit by 5 %. */
 

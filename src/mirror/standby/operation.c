@@ -7,7 +7,7 @@
 #include "data/effect.h"
 #include "libclient/report.h"
 #include "mirror/standby/journal.h"
-#include "mirror/standby/options.h"
+#include "mirror/target/options.h"
 
 /* A journal that cannot be finished would prevent the promotion. So a change that the keys do not
  * depend on is skipped if the target refuses it. --switch finds the difference. */

@@ -14,7 +14,7 @@
 #include "base/minmax.h"
 #include "libclient/report.h"
 #include "mirror/standby/journal.h"
-#include "mirror/standby/options.h"
+#include "mirror/target/options.h"
 
 struct part {
     struct target_keyspace *host;

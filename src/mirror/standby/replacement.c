@@ -7,7 +7,7 @@
  * blobs for each keyspace: its name, the journal's name, and those options. */
 #include "base/text.h"
 #include "mirror/standby/journal.h"
-#include "mirror/standby/options.h"
+#include "mirror/target/options.h"
 
 #define RECORD_NAME BYTES_OF("default:{0}replacements")
 

@@ -7,11 +7,10 @@
 
 #include "mirror/diff/difference.h"
 #include "mirror/diff/verifier.h"
+#include "mirror/feed/source.h"
 #include "mirror/standby/journal.h"
-#include "mirror/standby/source.h"
 
 enum {
-    HEARTBEAT_MS = 5000,
     QUEUE_BYTES = 64 << 20, /* The streams that are ahead pause when this much is buffered. */
 };
 
@@ -207,8 +206,6 @@ enum keyspace_start {
  * read-only. `policy` has the source's options, and is empty if the source lacks the keyspace. */
 enum mirror_result admit_keyspace(struct session *s, struct target_keyspace *k, const char *policy,
                                   enum keyspace_start *out);
-/* Decodes the state in the keyspace's record. Returns false if there is none. */
-bool get_saved_state(const struct target_keyspace *k, struct keyspace_state *out);
 
 /* ---- catalog.c ---- */
 

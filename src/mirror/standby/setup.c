@@ -11,10 +11,10 @@
 #include "mirror/legacy/legacy.h"
 #include "mirror/standby/handback.h"
 #include "mirror/standby/limits.h"
-#include "mirror/standby/options.h"
 #include "mirror/standby/rewind.h"
 #include "mirror/standby/session.h"
 #include "mirror/standby/suspension.h"
+#include "mirror/target/options.h"
 
 enum { WATCH_MS = 250, IDLE_TAKEOVER_MS = 1000 };
 

@@ -12,7 +12,7 @@
 #include "mirror/feed/completeness_text.h"
 #include "mirror/feed/parse.h"
 #include "mirror/feed/streams.h"
-#include "mirror/standby/options.h"
+#include "mirror/target/options.h"
 
 enum {
     SUSPEND_AFTER_MS = 5000, /* Longer than an election. */

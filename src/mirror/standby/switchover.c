@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Implements the steps of `sennit mirror --switch` (mirror/switch.h). The target has every write
- * when the source has no prepared transaction, and no entry after the target's positions. The steps
- * only read the target's records, so it does not matter which process is mirroring. */
+/* Implements the steps of `sennit mirror --switch` (mirror/switch/switch.h). The target has every
+ * write when the source has no prepared transaction, and no entry after the target's positions. The
+ * steps only read the target's records, so it does not matter which process is mirroring. */
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -11,9 +11,9 @@
 #include "mirror/feed/streams.h"
 #include "mirror/standby/handback.h"
 #include "mirror/standby/limits.h"
-#include "mirror/standby/options.h"
 #include "mirror/standby/session.h"
-#include "mirror/switch.h"
+#include "mirror/switch/switch.h"
+#include "mirror/target/options.h"
 
 struct standby_switch {
     struct mirror_switch base;

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Feeds random logs through the cut queue, restarts it from the saved positions, and checks that
  * `is_cut` is true only at a cut, and that every write is released once and in its key's order. */
-#include "mirror/standby/cut_queue.h"
+#include "mirror/feed/cut_queue.h"
 
 #include <stdio.h>
 

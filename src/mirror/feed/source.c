@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Reads feed entries and the catalog's keys. See source.h. */
-#include "mirror/standby/source.h"
+#include "mirror/feed/source.h"
 
 #include <stdio.h>
 #include <stdlib.h>

@@ -6,7 +6,7 @@
 
 #include "libclient/switchover.h"
 #include "mirror/feed/reader.h"
-#include "mirror/standby/target.h"
+#include "mirror/target/target.h"
 
 struct mirror_switch {
     /* Runs any step but STEP_UNDO. The reason for a failure is in target.error. */

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Encodes plans, and divides large entries into pieces. See plan.h. */
-#include "mirror/standby/plan.h"
+#include "mirror/target/plan.h"
 
 #include "base/hash.h"
 #include "base/minmax.h"

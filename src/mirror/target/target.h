@@ -6,10 +6,10 @@
 #pragma once
 
 #include "mirror/mirror.h"
-#include "mirror/standby/record.h"
+#include "mirror/target/record.h"
 #include "resp/reply.h"
 
-enum { KEYSPACE_NAME_SIZE = MANIFEST_NAME_MAX + 1 };
+enum { KEYSPACE_NAME_SIZE = MANIFEST_NAME_MAX + 1, HEARTBEAT_MS = 5000 };
 
 struct target_shard {
     uint32_t first_slot, last_slot;
@@ -139,3 +139,5 @@ struct bytes target_key_in_slot(struct target *t, const struct target_keyspace *
                                 char out[MIRROR_NAME_MAX]);
 /* Returns the value for record.cursor_sum, with the next cursors where there are any. */
 uint64_t target_cursor_sum(const struct target_keyspace *k);
+/* Decodes the state in the keyspace's record. Returns false if there is none. */
+bool get_saved_state(const struct target_keyspace *k, struct keyspace_state *out);

@@ -5,8 +5,8 @@
 #include "base/hash.h"
 #include "base/text.h"
 #include "mirror/feed/parse.h"
-#include "mirror/standby/options.h"
-#include "mirror/standby/target.h"
+#include "mirror/target/options.h"
+#include "mirror/target/target.h"
 
 enum { OPTIONS_FRESH_MS = 1000 };
 
@@ -299,4 +299,11 @@ uint64_t target_cursor_sum(const struct target_keyspace *k)
     for (const struct target_shard *s = k->shards; s < k->shards + k->n_shards; s++)
         sum = hash64_seed(bytes_of_str(s->next_cursor[0] != 0 ? s->next_cursor : s->cursor), sum);
     return sum;
+}
+
+bool get_saved_state(const struct target_keyspace *k, struct keyspace_state *out)
+{
+    /* The record of a keyspace without a leader is in `default`, and so outlives a DROP. */
+    return k->exists && (k->has_leader || k->record.first_shard == k->first_shard) &&
+           keyspace_state_decode(k->record.body, out);
 }

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Sends commands to the target cluster. See target.h. */
-#include "mirror/standby/target.h"
+#include "mirror/target/target.h"
 
 #include <stdarg.h>
 #include <stdio.h>

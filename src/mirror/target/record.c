@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Encodes and decodes the records of `sennit mirror`. See record.h. */
-#include "mirror/standby/record.h"
+#include "mirror/target/record.h"
 
 #include "base/hash.h"
 #include "mirror/feed/parse.h"

@@ -18,7 +18,7 @@
 #pragma once
 
 #include "data/mirror_cursor.h"
-#include "mirror/standby/cut_queue.h"
+#include "mirror/feed/cut_queue.h"
 
 enum { RECORD_VERSION_BYTES = 1 + 8 }; /* The state and the stamp, which MIRROR STORE compares. */
 

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Compares policies, and builds the arguments of KEYSPACE commands. See options.h. */
-#include "mirror/standby/options.h"
+#include "mirror/target/options.h"
 
 #include "base/hex.h"
 #include "base/text.h"

@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Implements switch.h. */
-#include "mirror/switch.h"
+#include "mirror/switch/switch.h"
 
 #include "base/text.h"
 #include "libclient/report.h"
-#include "mirror/standby/session.h"
+#include "mirror/feed/source.h"
 
 /* The source counts as a running mirror of a third cluster if it had contact with that cluster
  * within this time. */

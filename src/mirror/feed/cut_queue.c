@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Chooses the batches of a standby. See cut_queue.h. */
-#include "mirror/standby/cut_queue.h"
+#include "mirror/feed/cut_queue.h"
 
 #include "base/minmax.h"
 #include "base/mutation.h"

@@ -3,7 +3,7 @@
  * not depend on the sizes of the pieces in which the file is read and written. */
 #include <stdint.h>
 
-#include "migrate/gzip.h"
+#include "migrate/file/gzip.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 

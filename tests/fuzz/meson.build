@@ -14,7 +14,7 @@ fuzz_targets = [
     ['crdt', 'crdt_fuzz.c'],
     ['dump', 'dump_fuzz.c'],
     ['frame', 'frame_fuzz.c'],
-    ['gzip', ['gzip_fuzz.c', '../../src/migrate/gzip.c']],
+    ['gzip', ['gzip_fuzz.c', '../../src/migrate/file/gzip.c']],
     ['http', ['http_fuzz.c', '../unit/http/fixture.c']],
     ['json', 'json_fuzz.c'],
     ['json_document', 'json_document_fuzz.c'],
@@ -66,7 +66,7 @@ foreach name : [
     'migrate/convert/convert_network', 'migrate/convert/convert_read',
     'migrate/convert/convert_settings', 'migrate/convert/convert_state',
     'migrate/convert/convert_users', 'migrate/convert/user_denials', 'migrate/convert/user_rules',
-    'migrate/psync_decoder', 'migrate/source/address', 'mirror/feed/parse',
+    'migrate/source/psync_decoder', 'migrate/source/address', 'mirror/feed/parse',
     'mirror/feed/streams', 'mirror/legacy/cursor', 'mirror/target/plan', 'mirror/target/record',
 ]
     fuzz_host_sources += '../../src/' + name + '.c'

@@ -2,7 +2,7 @@
 /* Fuzzes the decoder of a Redis master's replication stream. The events, the snapshot and
  * the commands must not depend on how the input is split into reads. */
 #include "mem_test_alloc.h"
-#include "migrate/psync_decoder.h"
+#include "migrate/source/psync_decoder.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 

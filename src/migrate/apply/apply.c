@@ -16,8 +16,8 @@
 #include "libclient/report.h"
 #include "migrate/apply/imported_libraries.h"
 #include "migrate/apply/shard_parts.h"
-#include "migrate/follow_report.h"
-#include "migrate/source.h"
+#include "migrate/source/follow_report.h"
+#include "migrate/source/source.h"
 
 /* ---- opening and closing ---- */
 

@@ -22,15 +22,10 @@
 #pragma once
 
 #include "libclient/cluster_link.h"
+#include "migrate/position.h"
 
 struct applier;
 struct import_options;
-
-enum {
-    REPLICATION_ID_TEXT_MAX = 41,
-    APPLY_SOURCE_NAME_MAX = 200,
-    APPLY_SLOT_BITMAP_BYTES = 16384 / 8
-};
 
 enum apply_result {
     APPLY_OK = 0,
@@ -42,26 +37,6 @@ enum apply_result {
      * whether a switch is the cause. */
     APPLY_PROMOTED,
     APPLY_FAILED, /* The position stays before the command that failed. */
-};
-
-enum apply_phase {
-    APPLY_PHASE_NONE = 0,  /* sennit has no position for this source. */
-    APPLY_PHASE_LOADING,   /* A snapshot has been begun, and is incomplete. */
-    APPLY_PHASE_FOLLOWING, /* sennit has the source's data as of the stored replication position. */
-    /* A replication position is stored, but the keyspaces have been made writable and are no longer
-     * mirrors. */
-    APPLY_PHASE_PROMOTED,
-};
-
-struct import_position {
-    enum apply_phase phase;
-    char replication_id[REPLICATION_ID_TEXT_MAX];
-    /* sennit has all writes up to the replication offset `offset`. The stream has been applied up to
-     * `applied_offset`, which is greater while keys are stale (stale_keys.h). */
-    uint64_t offset, applied_offset;
-    /* Another process has left stale keys, so the stream cannot continue without a snapshot. */
-    bool needs_snapshot;
-    uint32_t database; /* The source's database that the stream has selected. */
 };
 
 /* Connects to sennit and changes nothing. `source` names the position, for example

@@ -6,7 +6,7 @@
 #include <stdlib.h>
 
 #include "migrate/apply/shard_parts.h"
-#include "migrate/follow_report.h"
+#include "migrate/source/follow_report.h"
 
 enum {
     RETRY_PAUSE_MS = 20,

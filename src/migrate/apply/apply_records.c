@@ -11,7 +11,7 @@
 
 #include "base/hash.h"
 #include "migrate/apply/apply_state.h"
-#include "migrate/source.h"
+#include "migrate/source/source.h"
 
 enum { RECORD_NAME_MAX = POSITION_TEXT_MAX + 32, RECORD_VALUE_MAX = 24, WRITE_ATTEMPTS_MAX = 3 };
 

@@ -20,9 +20,9 @@
 
 #include "migrate/apply/apply.h"
 #include "migrate/apply/module_commands.h"
+#include "migrate/apply/rounded_keys.h"
 #include "migrate/apply/stale_keys.h"
 #include "migrate/apply/translate.h"
-#include "migrate/rounded_keys.h"
 
 enum { POSITION_TEXT_MAX = 256, APPLY_LABEL_MAX = 48 };
 

@@ -9,7 +9,7 @@
 #include "base/hash.h"
 #include "data/rdb/module.h"
 #include "host/os/allocation.h"
-#include "migrate/follow_report.h"
+#include "migrate/source/follow_report.h"
 #include "migrate/source/locator.h"
 
 enum { NAMES_MAX = 512, SOURCE_TIMEOUT_MS = 60000, SOURCE_PAUSE_MS = 200 };

@@ -8,7 +8,7 @@
 
 #include "base/hash.h"
 #include "base/text.h"
-#include "migrate/follow_report.h"
+#include "migrate/source/follow_report.h"
 
 struct shard_part {
     char keyspace[MANIFEST_NAME_MAX + 1];

@@ -19,7 +19,7 @@
 #pragma once
 
 #include "base/hmap.h"
-#include "migrate/source.h"
+#include "migrate/source/source.h"
 
 struct queued_command;
 

@@ -4,7 +4,7 @@
  * Each key is read by its own MULTI, because a Redis Cluster accepts only one hash slot in a
  * transaction. INFO in the same MULTI gives the replication offset of the value. */
 #include "migrate/apply/apply_state.h"
-#include "migrate/follow_report.h"
+#include "migrate/source/follow_report.h"
 #include "migrate/source/locator.h"
 #include "migrate/source/reply_text.h"
 

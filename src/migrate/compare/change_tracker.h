@@ -8,9 +8,9 @@
  * A function that returns false has printed an error. */
 #pragma once
 
-#include "migrate/psync_decoder.h"
-#include "migrate/receiver.h"
-#include "migrate/scan/events.h"
+#include "migrate/source/events.h"
+#include "migrate/source/psync_decoder.h"
+#include "migrate/source/receiver.h"
 
 struct change_tracker {
     struct import_source *source; /* A connection to the master, which the tracker does not own. */

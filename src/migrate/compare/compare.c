@@ -23,13 +23,14 @@
 #include "libclient/compare/fingerprint.h"
 #include "libclient/output/json_print.h"
 #include "libclient/report.h"
+#include "migrate/apply/apply.h"
 #include "migrate/apply/module_commands.h"
+#include "migrate/apply/rounded_keys.h"
+#include "migrate/apply/scan_position.h"
 #include "migrate/compare/change_tracker.h"
 #include "migrate/import.h"
-#include "migrate/rounded_keys.h"
-#include "migrate/scan/position.h"
-#include "migrate/source.h"
 #include "migrate/source/locator.h"
+#include "migrate/source/source.h"
 #include "migrate/target.h"
 
 enum {

@@ -11,7 +11,7 @@
 #include "base/text.h"
 #include "data/rdb/key.h"
 #include "migrate/apply/imported_libraries.h"
-#include "migrate/scan/position.h"
+#include "migrate/apply/scan_position.h"
 
 static bool add_command(struct copier *c, const struct bytes *args, uint32_t n)
 {

@@ -14,7 +14,7 @@ struct copier {
     const struct import_options *options;
     struct mem *mem;
     struct applier *applier;
-    uint64_t offset; /* See position.h. */
+    uint64_t offset; /* See apply/scan_position.h. */
     /* The random start of this process' offsets within a round. The applier would take another
      * import's commit of the same offset for its own. */
     uint32_t first_offset;

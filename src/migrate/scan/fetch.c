@@ -10,7 +10,8 @@
 #include "base/text.h"
 #include "data/rdb/decoder.h"
 #include "data/rdb/file_writer.h"
-#include "migrate/follow_report.h"
+#include "migrate/apply/apply.h"
+#include "migrate/source/follow_report.h"
 #include "migrate/source/locator.h"
 
 enum {

@@ -10,7 +10,7 @@
 
 #include "migrate/options.h"
 #include "migrate/scan/dump_file.h"
-#include "migrate/scan/inspect.h"
+#include "migrate/source/inspect.h"
 
 enum { FETCH_KEYS_MAX = 512 };
 

@@ -10,7 +10,7 @@
  * only two samples give, such as a replication offset that has decreased. */
 #pragma once
 
-#include "migrate/scan/position.h"
+#include "migrate/apply/scan_position.h"
 
 /* The last accepted sample. A zeroed struct has no sample. */
 struct history {

@@ -3,7 +3,7 @@
 #include "migrate/scan/round.h"
 
 #include "base/minmax.h"
-#include "migrate/follow_report.h"
+#include "migrate/source/follow_report.h"
 #include "migrate/source/locator.h"
 
 enum {

@@ -12,8 +12,8 @@
 #include "libclient/output/json_print.h"
 #include "libclient/output/units.h"
 #include "libclient/report.h"
-#include "migrate/follow_report.h"
 #include "migrate/scan/round.h"
+#include "migrate/source/follow_report.h"
 
 enum {
     RETRY_PAUSE_MS = 500,

@@ -7,10 +7,11 @@
 #include "host/os/allocation.h"
 #include "host/os/memory.h"
 #include "libclient/report.h"
-#include "migrate/follow_report.h"
+#include "migrate/apply/apply.h"
 #include "migrate/scan/scan.h"
 #include "migrate/scan/scan_state.h"
 #include "migrate/source/cluster.h"
+#include "migrate/source/follow_report.h"
 #include "migrate/source/locator.h"
 
 static bool is_imported_key(void *context, unsigned database, struct bytes key)

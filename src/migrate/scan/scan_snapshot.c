@@ -5,9 +5,10 @@
 #include "data/rdb/file_writer.h"
 #include "libclient/output/progress.h"
 #include "libclient/report.h"
-#include "migrate/follow_report.h"
+#include "migrate/apply/apply.h"
 #include "migrate/scan/history.h"
 #include "migrate/scan/scan_state.h"
+#include "migrate/source/follow_report.h"
 
 enum { ATTEMPTS_MAX = 5, RETRY_PAUSE_MS = 500 };
 

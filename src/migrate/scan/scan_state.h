@@ -3,12 +3,12 @@
  * The first pass produces an RDB file, which is loaded like the snapshot of PSYNC. */
 #pragma once
 
+#include "migrate/apply/scan_position.h"
 #include "migrate/compare/compare.h"
+#include "migrate/file/loader.h"
 #include "migrate/job_reporter.h"
-#include "migrate/loader.h"
 #include "migrate/scan/digest_table.h"
 #include "migrate/scan/fetch.h"
-#include "migrate/scan/position.h"
 
 struct scan_import {
     const struct import_options *options;

@@ -6,7 +6,7 @@
  * deletion last. The import therefore stops, and sets `has_moved_slots`. */
 #pragma once
 
-#include "migrate/source.h"
+#include "migrate/source/source.h"
 
 /* Reads CLUSTER SLOTS into `masters`, which has SOURCE_MASTERS_MAX elements, and sets *n to the
  * number of masters. Adds the masters and their replicas to `nodes`, unless `nodes` is NULL. */

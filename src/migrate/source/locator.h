@@ -13,7 +13,7 @@
 #pragma once
 
 #include "migrate/options.h"
-#include "migrate/source.h"
+#include "migrate/source/source.h"
 
 /* Returns a locator for options->locator. `options` must outlive the locator. */
 struct source_locator *source_locator_new(const struct import_options *options);

@@ -10,7 +10,7 @@
 #pragma once
 
 #include "migrate/options.h"
-#include "migrate/source.h"
+#include "migrate/source/source.h"
 
 enum { SENTINEL_QUORUM_SUSPENDED = 1000000 };
 

@@ -45,7 +45,7 @@ PURE_SYSTEM = {
 
 USES_SHOWN_MAX = 5  # For each step of a cycle.
 # The modules whose folders still form a cycle. Never add one.
-CYCLIC_MODULES = {"controller", "data", "sim"}
+CYCLIC_MODULES = {"data", "sim"}
 
 # The share of the C files that a change to each header may rebuild.
 REBUILD_PERCENT_MAX = {

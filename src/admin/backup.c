@@ -22,7 +22,7 @@
 #include "admin/scrub.h"
 #include "base/mutation.h"
 #include "base/text.h"
-#include "controller/integrity.h"
+#include "controller/reconcile/integrity.h"
 #include "meta/former_shard.h"
 #include "meta/reshard.h"
 #include "route/request/task.h"

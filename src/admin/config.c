@@ -374,7 +374,7 @@ static bool eviction_policy_step(struct server *s, struct task *t)
         !bytes_equal(t->last_result.bytes, BYTES_OF("+OK\r\n")))
         return task_reply_with_last_result(t);
     t->deadline = t->last_result.deadline;
-    if (reconcile_meta_applied_index(s).v < t->last_result.meta_index.v) return false;
+    if (controller_meta_applied_index(s).v < t->last_result.meta_index.v) return false;
     if (!propagation_is_done(s, &st->propagation)) return false;
     finish_config_set(s, t);
     return true;

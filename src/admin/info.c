@@ -13,7 +13,7 @@
 #include "base/json.h"
 #include "base/stats/counters.h"
 #include "base/text.h"
-#include "controller/integrity.h"
+#include "controller/reconcile/integrity.h"
 #include "controller/retention/state.h"
 #include "peer/clock_sync.h"
 #include "peer/links.h"

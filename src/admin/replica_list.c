@@ -203,7 +203,7 @@ static struct effective_rules rules_from_policy(const struct server *s,
 {
     const struct raft_members members = {
         .n_voters = shard->n_voters,
-        .rules = meta_raft_rules(reconcile_shard_policy(s, shard), shard->n_voters)};
+        .rules = meta_raft_rules(controller_shard_policy(s, shard), shard->n_voters)};
 
     if (shard->settled) return rules_of_membership(&members);
     return (struct effective_rules){.durability = "", .copies = -1};

@@ -14,7 +14,7 @@
 #include "base/utf8.h"
 #include "context/out_of_space.h"
 #include "context/shell_command.h"
-#include "controller/integrity.h"
+#include "controller/reconcile/integrity.h"
 #include "shard/replica/corruption.h"
 #include "store/disk/scrub_step.h"
 

@@ -135,7 +135,7 @@ static bool database_lookup_step(struct server *s, struct task *t)
         return false;
     }
     t->deadline = t->last_result.deadline;
-    if (reconcile_meta_applied_index(s).v < t->last_result.seen.index.v || !s->meta.has_cluster)
+    if (controller_meta_applied_index(s).v < t->last_result.seen.index.v || !s->meta.has_cluster)
         return false;
     if (databases_are_unsupported(s)) return lookup_finish(t, ERROR_DB_VERSION);
     for (uint32_t n = 0; n < N_DATABASES; n++) {

@@ -29,7 +29,7 @@ static bool feed_lookup_step(struct server *s, struct task *t)
     }
     if (t->last_result.seen.index.v == 0) return lookup_finish(t, ERROR_NOLEADER);
     t->deadline = t->last_result.deadline;
-    if (reconcile_meta_applied_index(s).v < t->last_result.seen.index.v || !s->meta.has_cluster)
+    if (controller_meta_applied_index(s).v < t->last_result.seen.index.v || !s->meta.has_cluster)
         return false;
     const struct meta_shard *shard = key.len == 0 || feed_name_is_live(&s->meta, key)
                                          ? NULL

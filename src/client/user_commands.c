@@ -79,7 +79,7 @@ static bool continue_after_meta_position(struct server *s, struct user_command *
     if (t->last_result.outcome != ERROR_NONE || t->last_result.seen.index.v == 0)
         return task_fail(t, ERROR_NOQUORUM);
     t->deadline = t->last_result.deadline;
-    if (reconcile_meta_applied_index(s).v < t->last_result.seen.index.v ||
+    if (controller_meta_applied_index(s).v < t->last_result.seen.index.v ||
         s->controller->needs_meta_rebuild)
         return false;
     if (is_subcommand(u->task.args, "dump")) {
@@ -100,8 +100,8 @@ static bool continue_after_user_change(struct server *s, struct user_command *u)
     if (t->last_result.outcome != ERROR_NONE || IS_MUTANT(s->config.mutant, users_unconfirmed))
         return task_reply_with_last_result(t);
     if (t->deadline.ns == 0) t->deadline.ns = s->now.ns + 2 * server_request_timeout_ns(s);
-    if (reconcile_meta_applied_index(s).v < t->last_result.meta_index.v) return false;
-    if (u->propagation.index.v == 0) u->propagation.index = reconcile_meta_applied_index(s);
+    if (controller_meta_applied_index(s).v < t->last_result.meta_index.v) return false;
+    if (u->propagation.index.v == 0) u->propagation.index = controller_meta_applied_index(s);
     if (s->users->enforced_index.v < u->propagation.index.v) return false;
     if (propagation_is_done(s, &u->propagation)) return task_reply_with_last_result(t);
     if (u->propagation.next_poll_at.ns > s->now.ns)

@@ -158,10 +158,10 @@ struct server_stats {
     uint64_t idle_heartbeat_mismatches, idle_heartbeat_timeouts;
     uint64_t discarded_entries;
     /* Number of times that this server discarded writes and may have failed to save some of them in
-     * the rollback/ directory (controller/retire.c). */
+     * the rollback/ directory (controller/reconcile/retire.c). */
     uint64_t discarded_unknown;
     /* Counts of the digest comparisons that this server completed as leader, of the local replicas
-     * found to have diverged, and of those repaired (controller/integrity.h). */
+     * found to have diverged, and of those repaired (controller/reconcile/integrity.h). */
     uint64_t digest_comparisons, replicas_diverged, replicas_repaired;
 };
 

@@ -47,7 +47,7 @@ enum cluster_event_kind {
     CLUSTER_EVENT_REPAIRED,
     CLUSTER_EVENT_RESHARD,
     CLUSTER_EVENT_RESHARD_FAILED,
-    CLUSTER_EVENT_SIDE_EFFECT, /* From feature level 5; see controller/warnings.h. */
+    CLUSTER_EVENT_SIDE_EFFECT, /* From feature level 5; see controller/reconcile/warnings.h. */
     CLUSTER_EVENT_END,
 };
 

@@ -51,7 +51,7 @@ static void encode_absences(const struct server *s, struct buf *out)
 {
     for (uint32_t i = 0; i < s->meta.n_servers; i++) {
         const struct server_id id = s->meta.servers[i]->id;
-        if (reconcile_is_server_alive(s, id)) continue;
+        if (controller_is_server_alive(s, id)) continue;
         const uint64_t ms = absence_duration_ns(s, id) / NS_PER_MS;
         buf_put_u32(out, id.v);
         buf_put_u32(out, ms < UINT32_MAX ? (uint32_t)ms : UINT32_MAX);

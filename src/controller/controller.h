@@ -167,7 +167,7 @@ struct controller {
     /* Earliest time at which this server may again transfer leadership of shards to their
      * preferred leaders. */
     struct instant next_balance_at;
-    /* True while a request that reconcile_send_meta_command() sent to the meta leader has no reply
+    /* True while a request that controller_send_meta_command() sent to the meta leader has no reply
      * yet. */
     bool has_command_in_flight;
     /* The last cluster metadata version at which a check found that no local replica has
@@ -196,9 +196,25 @@ struct controller {
                             const struct integrity_message *m);
 };
 
-/* ---- reconcile.c ---- */
+/* ---- cluster_view.c ---- */
 /* Exits the server because a newer version of sennit wrote the cluster metadata. */
-void reconcile_exit_on_newer_meta(struct server *s);
+void controller_exit_on_newer_meta(struct server *s);
+/* Returns the index of the last meta shard entry that this server has applied. */
+struct log_index controller_meta_applied_index(const struct server *s);
+/* Returns the policy of the shard's keyspace, or NULL if there is none, as for the meta
+ * shard. */
+const struct policy *controller_shard_policy(const struct server *s,
+                                             const struct meta_shard *shard);
+/* Returns whether server `id` is alive, unreachable or lost. */
+enum meta_health controller_server_health(const struct server *s, struct server_id id);
+/* Returns whether server `id` is this server, or is connected and has sent a message
+ * recently. */
+bool controller_is_server_alive(const struct server *s, struct server_id id);
+/* Sends a meta command to the meta leader and ignores the reply. Returns false without
+ * sending if a command from an earlier call is still in flight. */
+bool controller_send_meta_command(struct server *s, const struct meta_command *command);
+
+/* ---- reconcile/reconcile.c ---- */
 /* Rebuilds the in-memory metadata from the meta shard's store. */
 void reconcile_rebuild_meta(struct server *s);
 /* Runs the controller's periodic work. Updates the local replicas to match the cluster
@@ -208,13 +224,8 @@ void reconcile_on_iteration(struct server *s);
 /* Reacts to changed metadata by creating replicas, updating peers and retrying waiting
  * requests. Does nothing if the metadata is unchanged. */
 void reconcile_apply_meta_changes(struct server *s);
-/* Returns the index of the last meta shard entry that this server has applied. */
-struct log_index reconcile_meta_applied_index(const struct server *s);
 /* Returns the configuration for a local replica of `group`. */
 struct shard_config reconcile_shard_config(struct server *s, struct group_id group);
-/* Returns whether server `id` is this server, or is connected and has sent a message
- * recently. */
-bool reconcile_is_server_alive(const struct server *s, struct server_id id);
 /* Returns the callbacks through which the meta module queries server health and
  * leaders. */
 struct meta_observer reconcile_meta_callbacks(struct server *s);
@@ -229,14 +240,8 @@ void reconcile_on_meta_reset(void *ctx);
 void reconcile_load_meta(struct server *s);
 /* Creates an empty replica of the meta shard, after the diverged one has been removed. */
 void reconcile_replace_meta_replica(struct server *s);
-/* Sends a meta command to the meta leader and ignores the reply. Returns false without
- * sending if a command from an earlier call is still in flight. */
-bool reconcile_send_meta_command(struct server *s, const struct meta_command *command);
-/* Returns the policy of the shard's keyspace, or NULL if there is none, as for the meta
- * shard. */
-const struct policy *reconcile_shard_policy(const struct server *s, const struct meta_shard *shard);
 
-/* ---- meta_leader.c ---- */
+/* ---- reconcile/meta_leader.c ---- */
 /* If this server is the meta leader, proposes the next change of the metadata. */
 void meta_leader_propose_next_change(struct server *s);
 /* Evaluates a request to change the cluster metadata, on the meta leader. `args` is a
@@ -246,7 +251,7 @@ void meta_leader_propose_next_change(struct server *s);
 void meta_leader_evaluate_request(struct server *s, struct server_id from, const struct bytes *args,
                                   uint32_t n_args, struct meta_change *change, struct reply *reply);
 
-/* ---- membership.c ---- */
+/* ---- reconcile/membership.c ---- */
 /* If this server leads the shard, takes the next step to change the shard's Raft
  * membership into the one that the cluster metadata asks for. */
 void membership_advance_change(struct server *s, struct group_state *gs);
@@ -285,7 +290,7 @@ void join_request_forward(struct server *s, struct conn_id conn, struct incarnat
 /* Appends the names of the members that have just asked to join again, separated by spaces. Returns whether there are any. */
 bool join_request_list_empty_servers(const struct server *s, struct buf *out);
 
-/* ---- keyspace.c ---- */
+/* ---- reconcile/keyspace.c ---- */
 /* Runs KEYSPACE CREATE, ALTER, CANCEL or DROP for a client, and replies when the change is
  * complete. */
 void keyspace_run_change_command(struct server *s, struct client_ctx *c,
@@ -300,7 +305,7 @@ void keyspace_run_claim(struct server *s, struct client_ctx *c, const struct byt
  * contains one. */
 void keyspace_record_refused_create(struct server *s, const struct effect *e);
 
-/* ---- keyspace_close.c ---- */
+/* ---- reconcile/keyspace_close.c ---- */
 /* Makes progress on closing the local shards. To close a shard is to make the shard stop
  * accepting the keys of a keyspace that is being created or dropped. Returns true if more
  * work is ready. */
@@ -341,7 +346,7 @@ void paxos_change_continue_pause(struct server *s, struct group_state *gs);
 /* Handles MESSAGE_PAUSED. */
 peer_message_fn paxos_change_handle_paused;
 
-/* ---- sites.c ---- */
+/* ---- reconcile/sites.c ---- */
 /* Passes the keyspace's policy and the list of replicas from the shard's metadata
  * `record` to this server's replica (site) of a MODE multi or MODE paxos shard. Called
  * when the record changes or the replica is created. */
@@ -364,7 +369,7 @@ void sites_log_refused_write(struct server *s, const struct group_state *gs,
 bool sites_is_change_complete(struct server *s, struct group_state *gs,
                               const struct meta_shard *record);
 
-/* ---- retire.c ---- */
+/* ---- reconcile/retire.c ---- */
 /* Starts removing the local replica of the group. */
 void retire_replica(struct server *s, struct group_state *gs);
 /* Removes the replicas of the shards that `entry`, a lost entry of the meta shard, has created. */
@@ -414,7 +419,7 @@ bool retire_restore_from_tombstone(const struct server *s, struct group_state *g
  * is pending. */
 void retire_free_tombstone_job(struct server *s, struct group_state *gs);
 
-/* ---- log_loss.c ---- */
+/* ---- reconcile/log_loss.c ---- */
 /* Decides how a MODE multi or paxos replica continues after its log has lost entries, and records
  * lost writes in rollback/. */
 void log_loss_advance(struct server *s, struct group_state *gs);
@@ -422,7 +427,7 @@ void log_loss_advance(struct server *s, struct group_state *gs);
  * once that is durable. Returns false, and sends no reply, if no replica waits for that. */
 bool log_loss_accept(struct server *s, struct client_ctx *c, uint32_t keyspace);
 
-/* ---- rollback.c ---- */
+/* ---- reconcile/rollback.c ---- */
 /* Saves discarded log entries, which may have been acknowledged to a client, as JSON
  * lines in a file in rollback/. gs->controller->n_rollback_writes is raised by one until the file
  * has been written. Unless `lost_from` is 0, the entries from that index on are certainly
@@ -446,14 +451,14 @@ void rollback_save_entries_after(struct server *s, struct group_state *gs, struc
 /* Saves the uncommitted entries that a snapshot replaces and does not contain. */
 void rollback_save_replaced(struct server *s, struct group_state *gs, struct log_comparison c);
 
-/* ---- failover.c ---- */
+/* ---- reconcile/failover.c ---- */
 /* Runs FAILOVER for a client, and replies when the failover has finished. */
 void failover_run_command(struct server *s, struct client_ctx *c, const struct bytes *args,
                           uint32_t n_args);
 /* Returns the server whose name or numeric id is `text`, or NULL. */
 const struct meta_server *failover_find_server(const struct server *s, struct bytes text);
 
-/* ---- forced_failover.c ---- */
+/* ---- reconcile/forced_failover.c ---- */
 /* Runs FAILOVER ... FORCE, which gives a keyspace new leaders without involving the old
  * ones. If `to` is 0, the replica with the longest log leads each shard. */
 void forced_failover_start(struct server *s, struct client_ctx *c,

@@ -27,7 +27,7 @@ static bool function_change_step(struct server *s, struct task *t)
      * another server. */
     if (t->deadline.ns == 0) t->deadline.ns = s->now.ns + server_request_timeout_ns(s);
     if (IS_MUTANT(s->config.mutant, function_unheard)) return task_reply_with_last_result(t);
-    if (reconcile_meta_applied_index(s).v < t->last_result.meta_index.v ||
+    if (controller_meta_applied_index(s).v < t->last_result.meta_index.v ||
         !propagation_is_done(s, &c->propagation))
         return false;
     return task_reply_with_last_result(t);

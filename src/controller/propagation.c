@@ -22,7 +22,7 @@ bool propagation_is_done(struct server *s, struct propagation *p)
 {
     bool all = true;
 
-    if (p->index.v == 0) p->index = reconcile_meta_applied_index(s);
+    if (p->index.v == 0) p->index = controller_meta_applied_index(s);
     if (s->now.ns < p->next_poll_at.ns) return false;
     if (p->query == NULL) p->query = gather_start(s, REPORT_GET_REPLICAS, META_KEYSPACE_ID);
     if (!gather_is_complete(s, p->query)) return false;

@@ -17,7 +17,7 @@ bool users_apply_effect(struct server *s, const struct effect *e)
 {
     if (e->kind != EFFECT_PUT || !bytes_equal(e->key, META_USERS_KEY)) return false;
     if (!meta_users_is_valid(e->value)) {
-        reconcile_exit_on_newer_meta(s);
+        controller_exit_on_newer_meta(s);
         return true;
     }
     buf_set(&s->users->committed, e->value);
@@ -49,7 +49,7 @@ static void enforce_users_if_saved(struct server *s, struct group_state *meta)
         !IS_MUTANT(s->config.mutant, users_unsaved))
         return;
     if (!users_enforce(s, buf_bytes(&u->saving))) {
-        reconcile_exit_on_newer_meta(s);
+        controller_exit_on_newer_meta(s);
         return;
     }
     server_log(s, LOG_INFO, "enforcing revision %llu of the users (%u users)",
@@ -80,7 +80,7 @@ void users_on_meta_replaced(struct server *s)
 
     buf_free(&u->saving);
     if (bytes_equal(buf_bytes(&u->committed), buf_bytes(&u->enforced))) return;
-    if (!users_enforce(s, buf_bytes(&u->committed))) reconcile_exit_on_newer_meta(s);
+    if (!users_enforce(s, buf_bytes(&u->committed))) controller_exit_on_newer_meta(s);
 }
 
 /* ---- startup ---- */

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Shows the side effects of an administrative command before the command is sent. The server
- * finds them (controller/warnings.h). */
+ * finds them (controller/reconcile/warnings.h). */
 #pragma once
 
 #include "libclient/resp_client.h"

@@ -158,10 +158,10 @@ enum {
      * stores the result. */
     META_FEATURE_REPLICATED = 5,
     /* Feature level for term histories, and for asking which writes a shard's members have before a
-     * replica is removed (controller/holdings.h). */
+     * replica is removed (controller/reconcile/holdings.h). */
     META_FEATURE_HOLDINGS = 5,
     /* Feature level for REPORT_GET_ACTIVITY, and for the event that records an admin command's side
-     * effect (controller/warnings.h). */
+     * effect (controller/reconcile/warnings.h). */
     META_FEATURE_WARNINGS = 5,
     /* MESSAGE_DEPARTURE, MESSAGE_PAUSED, and the pub/sub messages SYNC and SYNCED. */
     META_FEATURE_DEPARTURE = 5,
@@ -316,7 +316,7 @@ struct dropped_keyspace {
 };
 
 /* The version of a MODE multi shard's record that added a server which the previous record did not
- * list at all. A replica from before that version is obsolete (controller/sites.c). */
+ * list at all. A replica from before that version is obsolete (controller/reconcile/sites.c). */
 struct meta_shard_join {
     struct server_id server;
     uint32_t version;

@@ -9,7 +9,7 @@
  *
  * No acknowledged write is lost. In MODE paxos every quorum during the change included the only
  * old member. In MODE multi a new replica accepts no writes before it has the data. The corrupt
- * replica's server checks that (controller/blocked_change.h).
+ * replica's server checks that (controller/reconcile/blocked_change.h).
  *
  * A request is ignored unless the shard's record still has the given `version`. Each function
  * returns whether it has changed the record. */

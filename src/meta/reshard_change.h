@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The changes of the cluster metadata that make up a resharding. Each function appends the
  * updates of one log entry to `out`. reshard_record.h shows the phases, and
- * controller/reshard/leader.c decides when each change happens. */
+ * controller/reconcile/reshard_leader.c decides when each change happens. */
 #pragma once
 
 #include "meta/meta.h"

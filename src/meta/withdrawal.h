@@ -7,7 +7,7 @@
  *       ▲                    │
  *       └──────READMIT───────┘
  *
- * Leaving and joining are the ordinary membership changes of controller/sites.c, which
+ * Leaving and joining are the ordinary membership changes of controller/reconcile/sites.c, which
  * keep every acknowledged write and make an acceptor's old promises irrelevant. The list
  * meta_shard.withdrawn only keeps the planner away from the shard in between. Otherwise
  * the planner would add the server again before the server has deleted its replica.

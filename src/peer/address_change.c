@@ -2,7 +2,7 @@
 /* Finds members whose address differs from the one in the cluster metadata.
  *
  * Normally a server that restarts with a new address connects to the others and reports
- * the address to the meta leader (controller/reconcile.c). If most servers move at the
+ * the address to the meta leader (controller/reconcile/reconcile.c). If most servers move at the
  * same time, they cannot find each other and there is no leader. Each server then
  * connects to its --join address, and the server there forwards the addresses that it
  * receives:

@@ -4,7 +4,7 @@
  * A server with a wrong wall clock gets the cluster time from the others, so keys do not
  * expire early under its leadership. But the server depends on the others for that, and
  * therefore transfers leadership as soon as another server can lead
- * (controller/membership.c), and is not chosen as a preferred leader. Voting is not
+ * (controller/reconcile/membership.c), and is not chosen as a preferred leader. Voting is not
  * affected.
  *
  * The cluster time is saved periodically (storage key "C", u64 ms). The saved time is

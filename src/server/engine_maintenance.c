@@ -4,7 +4,7 @@
 #include "server/engine_maintenance.h"
 
 #include "context/out_of_space.h"
-#include "controller/integrity.h"
+#include "controller/reconcile/integrity.h"
 #include "server/lifecycle.h"
 #include "shard/replica/corruption.h"
 

@@ -4,7 +4,7 @@
 #include "admin/scrub.h"
 #include "base/mutation.h"
 #include "controller/controller.h"
-#include "controller/integrity.h"
+#include "controller/reconcile/integrity.h"
 #include "feed/feed.h"
 #include "peer/clock.h"
 #include "peer/clock_sync.h"

@@ -15,8 +15,8 @@
 #include "client/auth.h"
 #include "context/out_of_space.h"
 #include "context/users.h"
-#include "controller/disk_failover.h"
-#include "controller/holdings.h"
+#include "controller/reconcile/disk_failover.h"
+#include "controller/reconcile/holdings.h"
 #include "controller/reshard/control.h"
 #include "controller/reshard/sender.h"
 #include "feed/feed.h"
@@ -529,7 +529,7 @@ static bool act_on_group_progress(struct server *s)
     feed_on_iteration(s);
     reshard_cleanups_on_iteration(s);
     reshard_senders_on_iteration(s);
-    reshard_reports_on_iteration(s);
+    reshard_on_iteration(s);
     return keyspace_close_on_iteration(s) || s->n_dirty > 0;
 }
 

@@ -32,7 +32,7 @@
 #include "client/events.h"
 #include "context/action.h"
 #include "context/config.h"
-#include "controller/rollback.h"
+#include "controller/reconcile/rollback.h"
 #include "http/http.h"
 #include "peer/events.h"
 
@@ -50,7 +50,7 @@ void server_free(struct server *s);
 
 /* The caller assigns odd ids to accepted connections, and the server assigns even ids to
  * outgoing connections. Ids are not reused while the process runs. client/events.h,
- * http/http.h and peer/events.h declare the connection events, and controller/rollback.h
+ * http/http.h and peer/events.h declare the connection events, and controller/reconcile/rollback.h
  * declares the event for rollback files. */
 
 /* Records the duration of an event loop iteration, including its actions. */

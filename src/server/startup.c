@@ -208,7 +208,7 @@ static int64_t wal_record_time_ms(void *ctx, const struct wal_record *record)
 static void open_wal(struct server *s)
 {
     if (!is_feature_level_supported(s)) {
-        reconcile_exit_on_newer_meta(s);
+        controller_exit_on_newer_meta(s);
         return;
     }
     const struct server_limits *l = &s->config.limits;

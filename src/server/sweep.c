@@ -6,7 +6,7 @@
 #include "base/dlist.h"
 #include "context/out_of_space.h"
 #include "controller/controller.h"
-#include "controller/integrity.h"
+#include "controller/reconcile/integrity.h"
 #include "feed/feed.h"
 #include "peer/clock_sync.h"
 #include "route/outage.h"

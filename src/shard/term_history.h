@@ -5,7 +5,7 @@
  * entries. One leader writes all entries of a term, so the shard has the entry (index, term)
  * exactly if the history lists that term with at least that index [RAFT 5.3]. Checkpoints and
  * snapshots contain the history, and a replica that is being removed gets it from the members
- * (controller/holdings.h).
+ * (controller/reconcile/holdings.h).
  *
  *    history: for each term, oldest first: varint increase of the term, varint increase of
  *             the index */

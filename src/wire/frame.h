@@ -115,7 +115,7 @@ enum message_kind {
     MESSAGE_FORWARD,  /* A request forwarded to a leader (struct forward). */
     MESSAGE_FORWARD_REPLY,
     /* Asks or reports whether a replica is still a member of its group
-     * (src/controller/retire.c). */
+     * (src/controller/reconcile/retire.c). */
     MESSAGE_STATUS,
     /* Asks for or reports the state of a server's replicas (struct report). */
     MESSAGE_REPORT,

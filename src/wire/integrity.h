@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The INTEGRITY message, with which servers check and repair the replicas of one shard.
- * controller/integrity.h explains the protocol. The message exists from feature level 4.
+ * controller/reconcile/integrity.h explains the protocol. The message exists from feature level 4.
  *
  * The body is u8 kind, u64 id, and then one varint for each field of the kind's struct, in
  * the order of declaration. An ANCHOR ends with a Raft configuration. A reply repeats the id of its
@@ -96,7 +96,7 @@ struct integrity_anchor {
     uint64_t index, term, last_term, is_committed;
 };
 
-/* A full follower's request, or the leader's consent (controller/full_follower.c). */
+/* A full follower's request, or the leader's consent (controller/reconcile/full_follower.c). */
 struct integrity_rebuild {
     uint64_t index; /* The follower's last durable log index. */
     uint64_t bytes; /* The disk space of the sender's replica. */

@@ -82,7 +82,7 @@ enum report_kind {
     /* controller/reshard/space.h explains the next two kinds. */
     REPORT_GET_SPACE,
     REPORT_SPACE,
-    REPORT_GET_ACTIVITY, /* See controller/warnings.h. The reply is REPORT_STATUS. */
+    REPORT_GET_ACTIVITY, /* See controller/reconcile/warnings.h. The reply is REPORT_STATUS. */
     /* controller/reshard/data_check.h explains the next two kinds. */
     REPORT_CHECK_DATA,
     REPORT_DATA_CHECKED,

@@ -6,7 +6,7 @@
 #include <stdint.h>
 
 #include "base/json.h"
-#include "controller/rollback.h"
+#include "controller/reconcile/rollback.h"
 #include "data/feed/encoder.h"
 #include "data/json/text/value.h"
 #include "mem_test_alloc.h"

@@ -7,7 +7,7 @@
 
 #include "admin/admin.h"
 #include "admin/health/quorum.h"
-#include "controller/integrity.h"
+#include "controller/reconcile/integrity.h"
 #include "meta/placement.h"
 #include "meta/region_option.h"
 #include "peer/clock_sync.h"

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Implements KEYSPACE CHECK. The client's server takes a few shards at a time through
- * these phases, by polling their replicas with QUERY (controller/integrity.h):
+ * these phases, by polling their replicas with QUERY (controller/reconcile/integrity.h):
  *
  *    SCRUB     Each replica verifies the checksums of all its records.
  *    REPAIR    The replicas that are corrupt repair themselves.

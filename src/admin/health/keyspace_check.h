@@ -3,7 +3,7 @@
 #pragma once
 
 #include "admin/health/health.h"
-#include "controller/integrity.h"
+#include "controller/reconcile/integrity.h"
 
 /* Executes KEYSPACE CHECK for the keyspace `name`, or for HEALTH_META_NAME. */
 void admin_keyspace_check_command(struct server *s, struct client_ctx *c, struct bytes name);

@@ -6,9 +6,9 @@
 #include "admin/status/status_state.h"
 #include "context/peer_scan_interval.h"
 #include "controller/preview/preview.h"
+#include "controller/reconcile/warnings.h"
 #include "controller/reshard/data_check.h"
 #include "controller/reshard/space.h"
-#include "controller/warnings.h"
 
 enum {
     TICK_MS = 100,

@@ -20,7 +20,7 @@ void reshard_write_progress_reply(struct reply *reply, uint32_t staging,
                                   const struct reshard_progress *progress);
 void reshard_reporter_free(struct server *s);
 
-/* ---- leader.c: on the meta leader ---- */
+/* ---- reconcile/reshard_leader.c: on the meta leader ---- */
 /* Evaluates RESHARD_REPORT. If a report completes a step of the resharding, the next step is
  * written to `change` immediately, because clients wait during a cutover round. */
 void reshard_leader_receive_reports(struct server *s, struct bytes reports,
@@ -28,8 +28,9 @@ void reshard_leader_receive_reports(struct server *s, struct bytes reports,
 /* Takes the next step of the resharding, if one is due. Returns true if effects were
  * written to `change`. */
 bool reshard_leader_plan_next_step(struct server *s, struct meta_change *change);
-/* Returns whether the sizes have arrived for which the cutover is waiting. */
-bool reshard_leader_has_received_sizes(struct server *s);
+/* On every server: sends the reports of a running resharding. The meta leader also continues the
+ * cutover if the sizes have arrived. */
+void reshard_on_iteration(struct server *s);
 /* Discards the reports and timers, for example because this server no longer leads. */
 void reshard_leader_free(struct server *s);
 

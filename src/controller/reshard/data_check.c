@@ -201,7 +201,7 @@ static void request_step(struct server *s, struct data_check *c, const struct me
                                                         .as.data_check = c->search});
     const struct report request = {
         .kind = REPORT_CHECK_DATA, .id = c->id, .records = buf_bytes(&records)};
-    if (reconcile_is_server_alive(s, c->server) && report_send(s, c->server, &request, NULL))
+    if (controller_is_server_alive(s, c->server) && report_send(s, c->server, &request, NULL))
         c->retry_at.ns += server_timeout_ns(s, REPLY_WAIT_MS, 4);
     buf_free(&records);
 }

@@ -281,8 +281,6 @@ static void announce_new_phase(struct server *s, struct reshard_reporter *report
 
 void reshard_reports_on_iteration(struct server *s)
 {
-    if (s->meta.reshard.phase == RESHARD_IDLE || s->phase != PHASE_RUNNING) return;
-
     struct reshard_reporter *reporter = get_reporter(s);
     const uint64_t pause_ms = reporter->reports.count > 0 ? REPEAT_MS : PROGRESS_QUERY_INTERVAL_MS;
     const bool is_due = reporter->n_in_flight == 0 &&
@@ -290,6 +288,4 @@ void reshard_reports_on_iteration(struct server *s)
     if (is_due || (reporter->is_urgent && reporter->n_in_flight < IN_FLIGHT_MAX))
         send_reports(s, reporter);
     announce_new_phase(s, reporter);
-    /* Clients wait during a round, so the cutover does not wait for the next planning step. */
-    if (reshard_leader_has_received_sizes(s)) meta_leader_propose_next_change(s);
 }

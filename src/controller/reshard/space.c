@@ -212,7 +212,7 @@ static void query_server_space(struct server *s, struct space_check *c, struct s
     c->deadline.ns = s->now.ns + server_timeout_ns(s, REPLY_WAIT_MS, 4);
     d->is_known = false;
     if (d->server.v != s->identity.server.v) {
-        d->awaits_reply = reconcile_is_server_alive(s, d->server) &&
+        d->awaits_reply = controller_is_server_alive(s, d->server) &&
                           send_space_record(s, d->server, REPORT_GET_SPACE, c->id, &space);
         return;
     }

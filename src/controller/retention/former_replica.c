@@ -66,31 +66,12 @@ bool former_replica_must_stay(struct server *s, struct group_state *gs)
     return true;
 }
 
-/* A stopped Raft replica continues as after a restart. A site has missed writes whose tombstones
- * may be gone, so it starts again without data. */
-void former_replica_on_member(struct server *s, struct group_state *gs)
-{
-    struct controller_group *c = gs->controller;
-
-    if (LIKELY(c->retention.stopped_ms == 0) || gs->shard == NULL) return;
-    /* The log lacks the writes since the replica stopped, so no other server may rely on it. */
-    c->retention = (struct replica_retention){0};
-    if (shard_is_leaderless(gs->shard)) {
-        retire_replica(s, gs);
-    } else if (c->retire_phase == RETIRE_WAIT_FOR_IO && !gs->is_being_deleted) {
-        c->retire_phase = RETIRE_NONE;
-        c->rollback_from.v = c->rollback_upto.v = c->retire_epoch = 0;
-        c->retire_comparison = (struct log_comparison){0};
-        gs->withheld = false;
-    }
-}
-
 bool former_replica_delays_removal(const struct server *s, struct server_id id)
 {
     const struct retention *r = s->controller->retention;
 
     if (r->since_ms == 0 || hmap_find(&r->removable, id.v) != NULL) return false;
-    return reconcile_is_server_alive(s, id) ||
+    return controller_is_server_alive(s, id) ||
            (hmap_find(&r->needed, id.v) != NULL &&
             s->now.ns - peer_last_contact(s, id).ns < RESTART_WAIT_MS * NS_PER_MS);
 }
@@ -108,7 +89,7 @@ static bool has_reachable_leaving_member(const struct server *s, const struct me
     for (uint8_t i = 0; i < record->n_old; i++)
         if (!meta_shard_has_member(record, record->old[i]) &&
             !meta_is_replica_withdrawn(record, record->old[i]) &&
-            reconcile_is_server_alive(s, record->old[i]))
+            controller_is_server_alive(s, record->old[i]))
             return true;
     return false;
 }

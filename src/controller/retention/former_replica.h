@@ -22,8 +22,6 @@
 
 /* Returns whether the local replica, which is ready to be deleted, must stay for now. */
 bool former_replica_must_stay(struct server *s, struct group_state *gs);
-/* Ends the wait of a former replica, because the shard's record lists this server again. */
-void former_replica_on_member(struct server *s, struct group_state *gs);
 /* Returns whether server `id`, which has no other replicas, must not be removed yet. The result is
  * valid on that server and on the meta leader. */
 bool former_replica_delays_removal(const struct server *s, struct server_id id);

@@ -31,7 +31,7 @@ bool registrations_apply_effect(struct server *s, const struct effect *e)
         if (old == NULL) log_change(s, &r, "registered");
         (void)registration_put(&all->latest, &r);
     } else {
-        reconcile_exit_on_newer_meta(s);
+        controller_exit_on_newer_meta(s);
     }
     all->needs_checkpoint = all->is_tracking_replicas = true;
     all->update_at = s->now;

@@ -3,7 +3,7 @@
  * keys that leave their regions or are evicted, locks and scripts that stop working, weaker
  * guarantees, and keyspaces that become unwritable.
  *
- * A warning is one sentence that ends with a newline. controller/warnings.h reports the
+ * A warning is one sentence that ends with a newline. controller/reconcile/warnings.h reports the
  * warnings to clients and to the event log. */
 #pragma once
 

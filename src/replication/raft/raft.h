@@ -185,8 +185,8 @@ MUST_USE bool raft_msg_decode(struct bytes in, struct raft_msg *out, struct raft
 enum raft_role { RAFT_FOLLOWER = 0, RAFT_PRECANDIDATE, RAFT_CANDIDATE, RAFT_LEADER };
 
 /* The result of the last comparison of the replicas' data hashes (digests); see
- * controller/digest_comparison.c. The Raft core only stores this value, so that it survives a
- * restart. */
+ * controller/reconcile/digest_comparison.c. The Raft core only stores this value, so that it
+ * survives a restart. */
 enum raft_digest_result {
     RAFT_DIGEST_NONE = 0,
     RAFT_DIGEST_DISPUTED, /* The replicas differ, and no majority agrees. */

@@ -2,8 +2,9 @@
 /* Tracks whether the disk of this server and those of the other servers can be written.
  *
  * A server classifies its own disk, and sends the result with MESSAGE_THROTTLE
- * (throttle_peers.c). controller/disk_failover.h moves leadership and clients accordingly.
- * There is no state for a disk that reports an I/O error, because that server exits. */
+ * (throttle_peers.c). controller/reconcile/disk_failover.h moves leadership and clients
+ * accordingly. There is no state for a disk that reports an I/O error, because that server
+ * exits. */
 #pragma once
 
 #include "route/parts.h"

@@ -34,8 +34,8 @@ void shard_set_stranded(struct shard *s, bool is_stranded);
     "log is corrupt; the replica does not vote until its peers have repaired it"
 /* Returns the replica's integrity_problem(), with INTEGRITY_STRANDED if that applies. */
 const char *shard_integrity_problem(const struct shard *s);
-/* While a membership change waits for the replicas that will remain (controller/survivors.h),
- * the report of the waiting replica starts with this text. */
+/* While a membership change waits for the replicas that will remain
+ * (controller/reconcile/survivors.h), the report of the waiting replica starts with this text. */
 #define INTEGRITY_REMOVAL_WAITS "the removal of replicas waits until "
 /* Records the worst integrity state among the replicas that will remain after a membership change.
  * INTEGRITY_ABSENT means that they are not verified yet, and INTEGRITY_HEALTHY that no change is

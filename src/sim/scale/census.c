@@ -129,8 +129,8 @@ static const char *find_metadata_problem(struct world *w, const struct server *l
         const struct process *proc = w->machines[i].process;
         if (proc == NULL) continue;
         if (!proc->is_ready || proc->is_stopping) return "a server is not ready";
-        if (reconcile_meta_applied_index(proc->server).v + LAG_ENTRIES_MAX <
-                reconcile_meta_applied_index(leader).v ||
+        if (controller_meta_applied_index(proc->server).v + LAG_ENTRIES_MAX <
+                controller_meta_applied_index(leader).v ||
             proc->server->meta.n_shards != leader->meta.n_shards)
             return "a server has old metadata";
     }

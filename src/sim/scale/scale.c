@@ -62,7 +62,7 @@ static void run_writers_until_done(struct world *w, enum writers_job job)
 /* Returns the number of entries in the meta shard's log. The cluster must be healthy. */
 static uint64_t count_meta_entries(struct world *w)
 {
-    return reconcile_meta_applied_index(census_meta_leader(w)->process->server).v;
+    return controller_meta_applied_index(census_meta_leader(w)->process->server).v;
 }
 
 /* The counters of one server, or their sum over all servers. */

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* A workload (workload.h) and a checker for the rebuild of a replica whose disk stays full
- * (controller/full_follower.c). The plan must have one full disk. The first client keeps large
- * values in the shard, and deletes them after the disk has been full for DELETE_AFTER_MS. The other
- * clients increment and read their own counters, which fills the log.
+ * (controller/reconcile/full_follower.c). The plan must have one full disk. The first client keeps
+ * large values in the shard, and deletes them after the disk has been full for DELETE_AFTER_MS. The
+ * other clients increment and read their own counters, which fills the log.
  *
  *    DK4  The server does not remove its replica before the shard has shrunk.
  *    DK5  The server starts to remove its replica within REBUILD_MS of the deletes.

@@ -6,7 +6,7 @@
 
 #include "admin/backup.h"
 #include "admin/scrub.h"
-#include "controller/integrity.h"
+#include "controller/reconcile/integrity.h"
 #include "data/backup_format.h"
 #include "mem_test_alloc.h"
 #include "meta/reshard.h"

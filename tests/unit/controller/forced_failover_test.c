@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Tests how controller/forced_failover.c replies to a client whose forced failover or move was sent
- * to the meta leader (the leader of the Raft group that stores cluster metadata). */
+/* Tests how controller/reconcile/forced_failover.c replies to a client whose forced failover or
+ * move was sent to the meta leader (the leader of the Raft group that stores cluster metadata). */
 #include "route/request/reroute.h"
 #include "route/request/task.h"
 #include "server/stub_server.h"
@@ -31,7 +31,7 @@ void request_submit(struct server *s, struct request *r)
     assert_ptr_equal(r, submitted);
 }
 
-bool reconcile_send_meta_command(struct server *s, const struct meta_command *command)
+bool controller_send_meta_command(struct server *s, const struct meta_command *command)
 {
     (void)s;
     (void)command;
@@ -41,7 +41,7 @@ bool reconcile_send_meta_command(struct server *s, const struct meta_command *co
 /* Index of the last meta shard entry that this server has applied. */
 static uint64_t meta_applied_index;
 
-struct log_index reconcile_meta_applied_index(const struct server *s)
+struct log_index controller_meta_applied_index(const struct server *s)
 {
     (void)s;
     return (struct log_index){meta_applied_index};
@@ -53,7 +53,7 @@ struct meta_observer reconcile_meta_callbacks(struct server *s)
     return (struct meta_observer){0};
 }
 
-const struct policy *reconcile_shard_policy(const struct server *s, const struct meta_shard *shard)
+const struct policy *controller_shard_policy(const struct server *s, const struct meta_shard *shard)
 {
     (void)s;
     (void)shard;

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Tests how the meta leader decides that a dropped keyspace can be removed
- * (controller/keyspace_close.c). Servers report when they have closed the keyspace's
+ * (controller/reconcile/keyspace_close.c). Servers report when they have closed the keyspace's
  * shards. A site is one server's replica of a MODE multi shard. */
 #include "feed/feed.h"
 #include "meta/meta_world.h"
@@ -12,7 +12,7 @@
 static struct meta_world world;
 static uint32_t unreachable; /* One bit per server id. */
 
-bool reconcile_is_server_alive(const struct server *s, struct server_id id)
+bool controller_is_server_alive(const struct server *s, struct server_id id)
 {
     (void)s;
     return !(unreachable & 1u << id.v);

@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Tests when controller/keyspace.c replies to a client that waits for a KEYSPACE ALTER to
+/* Tests when controller/reconcile/keyspace.c replies to a client that waits for a KEYSPACE ALTER to
  * take effect. */
 #include "controller/promotion.h"
+#include "controller/reconcile/warnings.h"
 #include "controller/reshard/control.h"
 #include "controller/reshard/move_check.h"
-#include "controller/warnings.h"
 #include "mem_test_alloc.h"
 #include "route/request/authorize.h"
 #include "route/request/reroute.h"
@@ -44,7 +44,7 @@ void request_submit(struct server *s, struct request *r)
     assert_ptr_equal(r, submitted);
 }
 
-struct log_index reconcile_meta_applied_index(const struct server *s)
+struct log_index controller_meta_applied_index(const struct server *s)
 {
     (void)s;
     return (struct log_index){meta_applied_index};

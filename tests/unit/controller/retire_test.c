@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Tests how a server removes a replica that no longer belongs there
- * (controller/retire.c). Writes that may exist nowhere else must first be saved in the
+ * (controller/reconcile/retire.c). Writes that may exist nowhere else must first be saved in the
  * rollback/ directory.
  *
  * A "tail" is the uncommitted end of a replica's log. A site is one server's replica of a
@@ -10,10 +10,10 @@
 #include <stdlib.h>
 
 #include "context/out_of_space.h"
-#include "controller/holdings.h"
+#include "controller/reconcile/holdings.h"
+#include "controller/reconcile/rollback.h"
 #include "controller/reshard/control.h"
 #include "controller/retention/former_replica.h"
-#include "controller/rollback.h"
 #include "mem_test_alloc.h"
 #include "meta/record.h"
 #include "meta/reshard.h"

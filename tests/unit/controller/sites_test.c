@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Tests membership changes of MODE multi shards (controller/sites.c). A site is one
+/* Tests membership changes of MODE multi shards (controller/reconcile/sites.c). A site is one
  * server's replica of such a shard. The tests check which list of sites a site receives,
  * when a site serves requests, and when a move is complete. */
 #include "controller/controller.h"
-#include "controller/integrity.h"
+#include "controller/reconcile/integrity.h"
 #include "controller/retention/former_replica.h"
 #include "route/backpressure/disk_health.h"
 #include "route/outage.h"
@@ -156,7 +156,7 @@ void shard_set_policy(struct shard *s, const struct policy *p)
     (void)p;
 }
 
-const struct policy *reconcile_shard_policy(const struct server *s, const struct meta_shard *shard)
+const struct policy *controller_shard_policy(const struct server *s, const struct meta_shard *shard)
 {
     (void)s;
     (void)shard;

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The reports in which the members of a MODE multi shard state which writes they have. A site
- * that is being removed collects them (controller/holdings.h). Its write is certainly lost
- * only if every member that could have received the write has reported.
+ * that is being removed collects them (controller/reconcile/holdings.h). Its write is certainly
+ * lost only if every member that could have received the write has reported.
  *
  *    report: version vector of the writes that the sender or a connected member has on disk,
  *            version vector that adds the sender's writes which are not on disk yet,

@@ -4,7 +4,7 @@
  * The site's checkpoint and the entries before the corrupt record are a valid older state,
  * like that of a restored disk (M1 and M13 in tests/model/README.md). The site continues from
  * that state under a new writer id, and the other sites send it the missing writes.
- * Meanwhile its server forwards requests (controller/repair.c).
+ * Meanwhile its server forwards requests (controller/reconcile/repair.c).
  *
  * The intact entries after a corrupt one cannot be applied, because they may depend on it.
  * They are "orphans". The site first sends them to the other sites (site_unsent.h), and later

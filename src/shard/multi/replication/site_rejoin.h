@@ -3,9 +3,10 @@
  *
  * The other replicas may have dropped the replica meanwhile, and removed tombstones without it.
  * From feature level 6 the shard's record shows that, and the server replaces the replica
- * (controller/sites.c). At a lower level, the departure may instead have been cancelled before the
- * others had all the replica's writes, so the replica must keep its data. This wait then protects
- * the replica's next write, but neither survives a restart nor covers two returning replicas. */
+ * (controller/reconcile/sites.c). At a lower level, the departure may instead have been cancelled
+ * before the others had all the replica's writes, so the replica must keep its data. This wait then
+ * protects the replica's next write, but neither survives a restart nor covers two returning
+ * replicas. */
 #pragma once
 
 #include "meta/meta.h"

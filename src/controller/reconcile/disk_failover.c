@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Applies the rules D1 to D4 of disk_failover.h. */
-#include "controller/disk_failover.h"
+#include "controller/reconcile/disk_failover.h"
 
 #include "base/mutation.h"
-#include "controller/integrity.h"
+#include "controller/reconcile/integrity.h"
 #include "meta/region_option.h"
 #include "peer/clock_sync.h"
 #include "replication/multi/causal.h"
@@ -35,7 +35,7 @@ static uint32_t disk_rank(const struct server *s, struct server_id id)
 
 static uint32_t quorum_disk_rank(const struct server *s, const struct meta_shard *record)
 {
-    const struct raft_rules rules = meta_raft_rules(reconcile_shard_policy(s, record),
+    const struct raft_rules rules = meta_raft_rules(controller_shard_policy(s, record),
                                                     record->n_voters);
     const uint32_t needed = meta_shard_has_capability(&s->meta, record, CAPABILITY_MERGES_WRITES)
                                 ? 1
@@ -65,7 +65,7 @@ bool disk_failover_is_disk_failing(const void *server, struct server_id id)
  * (rule D4 in disk_failover.h). */
 static bool quorum_needs_full_disk(const struct server *s, const struct meta_shard *record)
 {
-    const struct raft_rules rules = meta_raft_rules(reconcile_shard_policy(s, record),
+    const struct raft_rules rules = meta_raft_rules(controller_shard_policy(s, record),
                                                     record->n_voters);
     const uint32_t needed = quorum_to_accept_writes(&rules, record->n_voters);
     uint32_t with_space = 0, responding = 0;
@@ -87,7 +87,7 @@ static bool quorum_needs_full_disk(const struct server *s, const struct meta_sha
 static uint32_t leader_cost(const struct server *s, const struct meta_shard *record,
                             struct server_id id)
 {
-    const struct policy *policy = reconcile_shard_policy(s, record);
+    const struct policy *policy = controller_shard_policy(s, record);
     const uint32_t row = policy == NULL
                              ? 0
                              : regions_find_row(policy, meta_server_region(&s->meta, id));

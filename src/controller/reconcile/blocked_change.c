@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Postpones and resumes a membership change. See blocked_change.h. */
-#include "controller/blocked_change.h"
+#include "controller/reconcile/blocked_change.h"
 
-#include "controller/integrity.h"
+#include "controller/reconcile/integrity.h"
 #include "meta/postponement.h"
 #include "replication/multi/causal.h"
 #include "shard/replica/corruption.h"
@@ -64,7 +64,7 @@ static bool send_postponement_command(struct server *s, struct group_state *gs,
                                          .server = s->identity.server,
                                          .version = record->version};
 
-    if (s->now.ns < integrity->postponement_at.ns || !reconcile_send_meta_command(s, &command))
+    if (s->now.ns < integrity->postponement_at.ns || !controller_send_meta_command(s, &command))
         return false;
     integrity->postponement_at.ns = s->now.ns + REPEAT_MS * NS_PER_MS;
     return true;

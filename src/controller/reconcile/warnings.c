@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Collects and reports the warnings of administrative commands. See warnings.h. */
-#include "controller/warnings.h"
+#include "controller/reconcile/warnings.h"
 
 #include <string.h>
 

@@ -402,7 +402,7 @@ static uint32_t count_alive_servers(const struct server *s, const struct server_
     uint32_t n_alive = 0;
 
     for (uint32_t i = 0; i < n; i++)
-        n_alive += reconcile_is_server_alive(s, ids[i]);
+        n_alive += controller_is_server_alive(s, ids[i]);
     return n_alive;
 }
 
@@ -435,7 +435,7 @@ static bool are_all_sites_closed(const struct server *s, struct close_tracker *t
         const struct close_report *report = find_close_report(t, shard->group, id);
         if (report != NULL && report->n_keys > *keys) *keys = report->n_keys;
         if (report != NULL) continue;
-        if (waits_for_unreachable || reconcile_is_server_alive(s, id)) return false;
+        if (waits_for_unreachable || controller_is_server_alive(s, id)) return false;
     }
     return true;
 }

@@ -58,7 +58,7 @@ static void take_leadership_in_new_epoch(struct server *s, struct group_state *g
     struct raft_config config = {.version = shard->version, .n_voters = 1};
 
     config.voters[0] = s->identity.server;
-    config.rules = meta_raft_rules(reconcile_shard_policy(s, shard), 1);
+    config.rules = meta_raft_rules(controller_shard_policy(s, shard), 1);
     for (uint8_t i = 0; i < shard->n_voters; i++)
         if (shard->voters[i].v != s->identity.server.v)
             config.learners[config.n_learners++] = shard->voters[i];
@@ -115,7 +115,7 @@ void forced_failover_on_iteration(struct server *s)
         if (shard != NULL && shard->forced_failover != FORCED_FAILOVER_NONE)
             command.n_rows += advance_replica_failover(s, shard, &command.rows[command.n_rows]);
     }
-    if (command.n_rows > 0) (void)reconcile_send_meta_command(s, &command);
+    if (command.n_rows > 0) (void)controller_send_meta_command(s, &command);
 }
 
 /* ---- the meta leader ---- */
@@ -282,7 +282,7 @@ static bool force_task_step(struct server *s, struct task *t)
         task->command_index = last->meta_index;
         t->deadline.ns = s->now.ns + WAIT_TIMEOUTS * server_request_timeout_ns(s);
     }
-    if (reconcile_meta_applied_index(s).v < task->command_index.v ||
+    if (controller_meta_applied_index(s).v < task->command_index.v ||
         !has_failover_finished(s, task))
         return false;
     if (task->moves_voter)

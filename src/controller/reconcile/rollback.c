@@ -27,7 +27,7 @@
  *
  * Bytes that are not printable ASCII are written as \u00XX, so each character code equals
  * one byte of the value. */
-#include "controller/rollback.h"
+#include "controller/reconcile/rollback.h"
 
 #include <math.h>
 #include <stdio.h>

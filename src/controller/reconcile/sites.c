@@ -19,7 +19,7 @@
  * leaving does, because its last writes may exist nowhere else, unless an operator has
  * removed its server or the shard is a mirror. */
 #include "base/mutation.h"
-#include "controller/integrity.h"
+#include "controller/reconcile/integrity.h"
 #include "controller/retention/former_replica.h"
 #include "replication/multi/causal.h"
 #include "route/backpressure/disk_health.h"
@@ -177,7 +177,7 @@ static bool is_multi_change_complete(struct server *s, struct group_state *gs,
     uint32_t n = 0;
 
     /* Version 0 is a new shard, which has no writes. */
-    if (reconcile_shard_policy(s, record)->mirror && record->version > 0 &&
+    if (controller_shard_policy(s, record)->mirror && record->version > 0 &&
         !is_mirror_in_sync(s, gs, record))
         return false;
     for (uint8_t i = 0; i < record->n_old; i++)
@@ -241,7 +241,7 @@ static void apply_multi_members(struct server *s, struct group_state *gs,
 
     gs->controller->must_log_version = false;
     if (!meta_shard_may_have_replica(record, s->identity.server)) return;
-    if (reconcile_shard_policy(s, record)->mirror && must_delay_mirror_list(s, gs, record)) return;
+    if (controller_shard_policy(s, record)->mirror && must_delay_mirror_list(s, gs, record)) return;
     if (must_delay_leaving(s, gs, record)) return;
     /* The log would fill the disk of a rebuilt replica again (full_follower.c). */
     if (record->settled && record->n_withdrawn == 0)
@@ -293,7 +293,7 @@ void sites_apply_shard_record(struct server *s, struct group_state *gs,
      * it has no replica (repair.c). */
     if (record->n_withdrawn > 0) group_state_mark_active(s, gs);
     if (gs->shard == NULL) return;
-    shard_set_policy(gs->shard, reconcile_shard_policy(s, record));
+    shard_set_policy(gs->shard, controller_shard_policy(s, record));
     if (is_site_obsolete(s, gs, record)) {
         retire_replica(s, gs);
         return;

@@ -206,7 +206,7 @@ static uint32_t count_alive(const struct server *s, const struct server_id *ids,
     uint32_t alive = 0;
 
     for (uint32_t i = 0; i < n; i++)
-        alive += reconcile_is_server_alive(s, ids[i]);
+        alive += controller_is_server_alive(s, ids[i]);
     return alive;
 }
 
@@ -242,14 +242,14 @@ static enum reshard_failure find_replica_failure(const struct server *s)
         if (sender.v == 0) break;
         /* Without a live voter, no other attempt could do better. */
         if (!server_ids_contain(shard->voters, shard->n_voters, sender) ||
-            (!reconcile_is_server_alive(s, sender) &&
+            (!controller_is_server_alive(s, sender) &&
              count_alive(s, shard->voters, shard->n_voters) > 0))
             return RESHARD_FAILURE_SENDER_LOST;
     }
     for (uint32_t i = 0; (shard = meta_keyspace_shard_at(m, m->staging.id, i)) != NULL; i++) {
         const struct server_id receiver = meta_reshard_receiving_replica(m, shard->group);
         if (receiver.v == 0) break;
-        if (!reconcile_is_server_alive(s, receiver)) return RESHARD_FAILURE_RECEIVER_LOST;
+        if (!controller_is_server_alive(s, receiver)) return RESHARD_FAILURE_RECEIVER_LOST;
         if (shard->version > 0) return RESHARD_FAILURE_MEMBERS_CHANGED;
     }
     return RESHARD_FAILURE_NONE;
@@ -473,11 +473,15 @@ bool reshard_leader_plan_next_step(struct server *s, struct meta_change *change)
     return change->effects->len > before;
 }
 
-bool reshard_leader_has_received_sizes(struct server *s)
+void reshard_on_iteration(struct server *s)
 {
-    const struct reshard_leader *l = s->controller->reshard_leader;
+    if (s->meta.reshard.phase == RESHARD_IDLE || s->phase != PHASE_RUNNING) return;
+    reshard_reports_on_iteration(s);
 
-    return l != NULL && l->sizes != NULL && gather_is_complete(s, l->sizes);
+    const struct reshard_leader *l = s->controller->reshard_leader;
+    /* Clients wait during a round, so the cutover does not wait for the next planning step. */
+    if (l != NULL && l->sizes != NULL && gather_is_complete(s, l->sizes))
+        meta_leader_propose_next_change(s);
 }
 
 void reshard_leader_receive_reports(struct server *s, struct bytes reports,

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Sends and receives the holdings of a shard's members. See holdings.h. */
-#include "controller/holdings.h"
+#include "controller/reconcile/holdings.h"
 
 #include "shard/multi/replication/site_holdings.h"
 #include "shard/term_history.h"

@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Verifies the remaining replicas before the others are deleted. See survivors.h. */
-#include "controller/survivors.h"
+#include "controller/reconcile/survivors.h"
 
 #include "base/mutation.h"
-#include "controller/integrity.h"
+#include "controller/reconcile/integrity.h"
 #include "meta/withdrawal.h"
 #include "route/outage.h"
 
@@ -281,7 +281,7 @@ static void withdraw_corrupt_survivor(struct server *s, struct group_state *gs,
             outage_may_send_request(s, record->old[i]))
             has_healthy |= poll_scrubbed_state(s, gs, v, record->old[i]) == INTEGRITY_HEALTHY;
     schedule_next_poll(s, v);
-    if (has_healthy && s->phase == PHASE_RUNNING) (void)reconcile_send_meta_command(s, &withdraw);
+    if (has_healthy && s->phase == PHASE_RUNNING) (void)controller_send_meta_command(s, &withdraw);
 }
 
 /* ---- all modes ---- */

@@ -18,7 +18,7 @@
 
 #include "base/text.h"
 #include "controller/controller.h"
-#include "controller/disk_failover.h"
+#include "controller/reconcile/disk_failover.h"
 #include "meta/region_option.h"
 #include "route/backpressure/disk_health.h"
 #include "route/request/task.h"
@@ -203,7 +203,7 @@ static const struct task_kind failover_task_kind = {.size = sizeof(struct failov
 static struct server_id choose_home_region_leader(const struct server *s,
                                                   const struct meta_shard *shard)
 {
-    const struct policy *policy = reconcile_shard_policy(s, shard);
+    const struct policy *policy = controller_shard_policy(s, shard);
     struct server_id found = {0};
 
     for (uint32_t i = 0; i < shard->n_voters && policy != NULL; i++) {
@@ -221,7 +221,7 @@ static bool votes_have_moved(const struct server *s, const struct failover_task 
 {
     const struct meta_shard *shard;
 
-    if (reconcile_meta_applied_index(s).v < f->command_index.v) return false;
+    if (controller_meta_applied_index(s).v < f->command_index.v) return false;
     for (uint32_t i = 0; (shard = meta_keyspace_shard_at(&s->meta, f->keyspace, i)) != NULL; i++)
         if (!shard->settled || choose_home_region_leader(s, shard).v == 0) return false;
     return true;

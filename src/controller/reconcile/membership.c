@@ -3,11 +3,11 @@
  * cluster metadata, reports when the two match, and transfers leadership to the preferred
  * leader. */
 #include "base/mutation.h"
-#include "controller/blocked_change.h"
 #include "controller/controller.h"
-#include "controller/disk_failover.h"
-#include "controller/integrity.h"
-#include "controller/survivors.h"
+#include "controller/reconcile/blocked_change.h"
+#include "controller/reconcile/disk_failover.h"
+#include "controller/reconcile/integrity.h"
+#include "controller/reconcile/survivors.h"
 #include "meta/region_option.h"
 #include "meta/reshard.h"
 #include "peer/clock_sync.h"
@@ -44,7 +44,7 @@ static bool do_learners_have_data(const struct server *s, const struct group_sta
         const struct server_id id = info->config.learners[i];
         const bool known = raft_find_peer_status(shard_raft(gs->shard), id, &peer);
         if (known && peer.is_catching_up) return false;
-        if (!reconcile_is_server_alive(s, id)) continue;
+        if (!controller_is_server_alive(s, id)) continue;
         if (!known || peer.snapshotting || peer.match.v < info->config_index.v) return false;
     }
     return true;
@@ -108,7 +108,7 @@ static bool has_reached_target(struct server *s, struct group_state *gs,
     const struct raft_info info = shard_raft_status(gs->shard);
     get_target_membership(s, record, &info, &target);
     return !info.joint && info.config_committed &&
-           meta_config_matches_target(&target, reconcile_shard_policy(s, record), &info.config) &&
+           meta_config_matches_target(&target, controller_shard_policy(s, record), &info.config) &&
            membership_mode(s, record)->is_complete(s, gs, record, &info);
 }
 
@@ -123,7 +123,7 @@ void membership_report_settled(struct server *s)
         command.rows[command.n_rows++] = (struct meta_command_row){.group = target->group,
                                                                    .version = target->version};
     }
-    if (command.n_rows > 0) (void)reconcile_send_meta_command(s, &command);
+    if (command.n_rows > 0) (void)controller_send_meta_command(s, &command);
 }
 
 /* ---- changing the membership ---- */
@@ -231,7 +231,7 @@ void membership_advance_change(struct server *s, struct group_state *gs)
     struct meta_target target;
     struct raft_config next;
     get_target_membership(s, record, &info, &target);
-    const struct policy *policy = reconcile_shard_policy(s, record);
+    const struct policy *policy = controller_shard_policy(s, record);
     const struct meta_member_progress seen = {is_follower_caught_up, is_follower_filling, &c};
     if (!meta_next_raft_config(&target, policy, &info.config, &seen, &next)) return;
     if (transfer_leadership_if_leaving(s, gs, &target, &info)) return;
@@ -247,7 +247,7 @@ void membership_advance_change(struct server *s, struct group_state *gs)
 void membership_detect_promotion(struct server *s, struct group_state *gs,
                                  const struct meta_shard *record)
 {
-    const struct policy *policy = reconcile_shard_policy(s, record);
+    const struct policy *policy = controller_shard_policy(s, record);
     const bool is_mirror = policy != NULL && policy->mirror;
 
     if (gs->controller->was_mirror && !is_mirror && !record->settled) {
@@ -336,7 +336,7 @@ static struct server_id find_better_leader(const struct server *s, const struct 
     if (is_ready_to_lead(s, gs, &info, target->preferred_leader)) return target->preferred_leader;
     for (uint32_t i = 0; i < info.config.n_voters && clock_sync_is_skewed(s, self); i++)
         if (is_ready_to_lead(s, gs, &info, info.config.voters[i])) return info.config.voters[i];
-    return find_leader_in_earlier_region(s, gs, &info, reconcile_shard_policy(s, target));
+    return find_leader_in_earlier_region(s, gs, &info, controller_shard_policy(s, target));
 }
 
 void membership_balance_leaders(struct server *s)

@@ -17,9 +17,9 @@
 #include "controller/controller.h"
 #include "controller/promotion.h"
 #include "controller/propagation.h"
+#include "controller/reconcile/warnings.h"
 #include "controller/reshard/control.h"
 #include "controller/reshard/move_check.h"
-#include "controller/warnings.h"
 #include "meta/mirror_claim.h"
 #include "meta/record.h"
 #include "meta/reshard_change.h"
@@ -237,7 +237,7 @@ static bool keyspace_change_step(struct server *s, struct task *t)
     if (change->reshard_id != 0 && warning_check_is_ready(s, &change->warnings))
         warning_check_log(s, &change->warnings);
     const struct meta_keyspace *k = meta_keyspace(&s->meta, change->keyspace);
-    if (reconcile_meta_applied_index(s).v < change->command_index.v) return false;
+    if (controller_meta_applied_index(s).v < change->command_index.v) return false;
     if (change->reshard_id != 0) {
         if (s->meta.reshard.id < change->reshard_id) return false;
         if (reply_if_resharding_failed(s, change, &reply)) return true;

@@ -6,7 +6,7 @@
  * The log is dropped only if a leader cannot send an anchor that fits. That leader has all
  * committed entries, and repairs the replica. */
 #include "base/minmax.h"
-#include "controller/integrity.h"
+#include "controller/reconcile/integrity.h"
 
 static void drop_log_if_leader(struct server *s, struct group_state *gs, struct server_id id)
 {

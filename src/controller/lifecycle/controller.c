@@ -3,8 +3,8 @@
 #include "controller/controller.h"
 
 #include "controller/bootstrap.h"
-#include "controller/integrity.h"
 #include "controller/preview/preview.h"
+#include "controller/reconcile/integrity.h"
 #include "controller/reshard/control.h"
 #include "controller/reshard/sender.h"
 #include "controller/retention/retention.h"

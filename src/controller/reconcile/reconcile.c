@@ -9,13 +9,13 @@
 #include "base/minmax.h"
 #include "base/mutation.h"
 #include "controller/controller.h"
-#include "controller/disk_failover.h"
+#include "controller/reconcile/disk_failover.h"
+#include "controller/reconcile/survivors.h"
 #include "controller/reshard/control.h"
 #include "controller/retention/former_replica.h"
 #include "controller/retention/registrations.h"
 #include "controller/retention/retention.h"
 #include "controller/settled_reports.h"
-#include "controller/survivors.h"
 #include "controller/users.h"
 #include "meta/former_shard.h"
 #include "meta/functions.h"
@@ -31,20 +31,11 @@
 
 enum {
     PLAN_INTERVAL_MS = 200,
-    ALIVE_TIMEOUT_MS = 3000,
     /* If more shard records than this have changed, all shards are examined. */
     CHANGED_SHARDS_MAX = 4096,
 };
 
 /* ---- the in-memory metadata ---- */
-
-void reconcile_exit_on_newer_meta(struct server *s)
-{
-    server_exit(s, 1,
-                "the cluster metadata was written by a newer version of sennit, and this "
-                "version supports at most feature level %u; start the newer version",
-                s->config.feature_level);
-}
 
 static void record_changed_shard(struct server *s, const struct effect *e)
 {
@@ -60,7 +51,7 @@ static void apply_meta_effect(struct server *s, const struct effect *e)
 {
     if (users_apply_effect(s, e) || registrations_apply_effect(s, e)) return;
     if (!meta_apply(&s->meta, e) || !meta_apply_library_effect(s->scripts, e))
-        reconcile_exit_on_newer_meta(s);
+        controller_exit_on_newer_meta(s);
     keyspace_record_refused_create(s, e);
     record_changed_shard(s, e);
 }
@@ -125,14 +116,6 @@ void reconcile_rebuild_meta(struct server *s)
     /* Any metadata record may have changed in the rebuild, so force a new comparison of
      * the local replicas with the metadata. */
     s->controller->reconciled_version = 0;
-}
-
-struct log_index reconcile_meta_applied_index(const struct server *s)
-{
-    const struct group_state *gs = server_group_state_find(s, (struct group_id){META_GROUP});
-
-    if (gs == NULL || gs->shard == NULL) return (struct log_index){0};
-    return shard_applied_index(gs->shard);
 }
 
 /* ---- local replicas ---- */
@@ -253,12 +236,6 @@ static bool is_placed_on_this_server(const struct server *s, const struct meta_s
     return meta_shard_has_member(target, s->identity.server);
 }
 
-const struct policy *reconcile_shard_policy(const struct server *s, const struct meta_shard *target)
-{
-    const struct meta_keyspace *k = meta_keyspace(&s->meta, target->keyspace);
-    return k == NULL ? NULL : &k->policy;
-}
-
 /* Returns the initial Raft membership of a new group. In MODE multi and MODE paxos, this
  * server is the only member. */
 static struct raft_config initial_raft_config(const struct server *s,
@@ -269,7 +246,7 @@ static struct raft_config initial_raft_config(const struct server *s,
     /* This version distinguishes the replica from the server's earlier replicas of the shard, for
      * the change feed of MODE paxos and for sites.c. */
     if (is_only_member) c.version = target->version;
-    c.rules = meta_raft_rules(reconcile_shard_policy(s, target), c.n_voters);
+    c.rules = meta_raft_rules(controller_shard_policy(s, target), c.n_voters);
     for (uint32_t i = 0; i < c.n_voters; i++)
         c.voters[i] = is_only_member ? s->identity.server : target->voters[i];
     return c;
@@ -300,7 +277,7 @@ static void create_replica(struct server *s, struct group_id group, const struct
      * removed replica (kept in its tombstone). */
     if (!is_initial && !is_site && engine_was_replaced(s->config.kv.ops, s->kv_reader))
         shard_mark_needs_repair(gs->shard);
-    if (is_site) shard_set_policy(gs->shard, reconcile_shard_policy(s, target));
+    if (is_site) shard_set_policy(gs->shard, controller_shard_policy(s, target));
     if (is_initial || is_site) {
         const struct raft_config members = initial_raft_config(s, target, is_site);
         shard_bootstrap(gs->shard, &members, target->epoch,
@@ -381,6 +358,26 @@ static bool is_awaited_as_leaving(const struct server *s, const struct meta_shar
 /* Updates the local replica to match the shard's metadata record. No group state is allocated for a
  * shard that does not concern this server, so that periodic work does not grow with the number of
  * shards in the cluster. */
+/* Ends the wait of a former replica, because the shard's record lists this server again. A stopped
+ * Raft replica continues as after a restart. A site has missed writes whose tombstones may be gone,
+ * so it starts again without data. */
+static void former_replica_on_member(struct server *s, struct group_state *gs)
+{
+    struct controller_group *c = gs->controller;
+
+    if (LIKELY(c->retention.stopped_ms == 0) || gs->shard == NULL) return;
+    /* The log lacks the writes since the replica stopped, so no other server may rely on it. */
+    c->retention = (struct replica_retention){0};
+    if (shard_is_leaderless(gs->shard)) {
+        retire_replica(s, gs);
+    } else if (c->retire_phase == RETIRE_WAIT_FOR_IO && !gs->is_being_deleted) {
+        c->retire_phase = RETIRE_NONE;
+        c->rollback_from.v = c->rollback_upto.v = c->retire_epoch = 0;
+        c->retire_comparison = (struct log_comparison){0};
+        gs->withheld = false;
+    }
+}
+
 static void reconcile_shard(struct server *s, const struct meta_shard *target)
 {
     if (target == NULL) return;
@@ -543,25 +540,9 @@ static void finish_meta_replacement(struct server *s)
 
 /* ---- the health of servers ---- */
 
-static enum meta_health server_health(const struct server *s, struct server_id id)
-{
-    const uint64_t lost_ns = s->config.limits.replace_after_ns;
-    const struct peer *p = peer_find(s, id);
-    if (id.v == s->identity.server.v) return HEALTH_ALIVE;
-    if (p != NULL && p->send_conn != NULL &&
-        s->now.ns < p->last_contact.ns + ALIVE_TIMEOUT_MS * NS_PER_MS)
-        return HEALTH_ALIVE;
-    return absence_duration_ns(s, id) >= lost_ns ? HEALTH_LOST : HEALTH_UNREACHABLE;
-}
-
-bool reconcile_is_server_alive(const struct server *s, struct server_id id)
-{
-    return server_health(s, id) == HEALTH_ALIVE;
-}
-
 static enum meta_health get_server_health(void *ctx, struct server_id id)
 {
-    return server_health(ctx, id);
+    return controller_server_health(ctx, id);
 }
 
 static struct server_id get_shard_leader(void *ctx, struct group_id group)
@@ -614,27 +595,6 @@ struct meta_observer reconcile_meta_callbacks(struct server *s)
 
 /* ---- reports to the meta leader ---- */
 
-static void on_meta_command_reply(struct server *s, struct request *r,
-                                  const struct forward_reply *reply, enum error_code outcome)
-{
-    (void)r;
-    (void)reply;
-    /* Errors are ignored, because the callers of reconcile_send_meta_command() send their report
-     * again until the cluster metadata reflects the report. */
-    (void)outcome;
-    s->controller->has_command_in_flight = false;
-}
-
-bool reconcile_send_meta_command(struct server *s, const struct meta_command *command)
-{
-    if (s->controller->has_command_in_flight) return false;
-    struct request *r = request_new_meta_command(s, 2, command);
-    s->controller->has_command_in_flight = true;
-    r->on_done = on_meta_command_reply;
-    request_submit(s, r);
-    return true;
-}
-
 /* Reports this server's addresses, zone, region and extra ports to the meta leader if they differ
  * from the metadata. */
 static void report_changed_addresses(struct server *s)
@@ -662,7 +622,7 @@ static void report_changed_addresses(struct server *s)
                                    .zone = c->zone,
                                    .region = c->region};
     memcpy(command.ports, c->advertise_extra, sizeof command.ports);
-    (void)reconcile_send_meta_command(s, &command);
+    (void)controller_send_meta_command(s, &command);
 }
 
 void reconcile_on_iteration(struct server *s)

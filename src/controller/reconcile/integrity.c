@@ -1,11 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Tracks and reports the condition of each replica, and exchanges it with the other
  * servers. See integrity.h. */
-#include "controller/integrity.h"
+#include "controller/reconcile/integrity.h"
 
 #include "base/rtt.h"
 #include "context/event_log.h"
-#include "controller/survivors.h"
+#include "controller/reconcile/survivors.h"
 #include "meta/withdrawal.h"
 #include "shard/replica/corruption.h"
 #include "store/corruption.h"

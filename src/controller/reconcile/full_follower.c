@@ -14,8 +14,8 @@
  * the other replicas have its writes. */
 #include "base/mutation.h"
 #include "context/out_of_space.h"
-#include "controller/disk_failover.h"
-#include "controller/integrity.h"
+#include "controller/reconcile/disk_failover.h"
+#include "controller/reconcile/integrity.h"
 #include "replication/multi/causal.h"
 #include "route/backpressure/disk_health.h"
 #include "route/outage.h"

@@ -9,9 +9,9 @@
  * because its log is intact. If it were excluded, a healthy replica with a shorter log
  * could never become the leader. */
 #include "base/mutation.h"
-#include "controller/disk_failover.h"
-#include "controller/integrity.h"
-#include "controller/survivors.h"
+#include "controller/reconcile/disk_failover.h"
+#include "controller/reconcile/integrity.h"
+#include "controller/reconcile/survivors.h"
 #include "meta/withdrawal.h"
 #include "route/outage.h"
 #include "shard/multi/replication/site_recovery.h"
@@ -253,7 +253,7 @@ static void send_repair_command(struct server *s, const struct meta_shard *recor
                                          .server = s->identity.server,
                                          .version = record->version};
 
-    if (may_change_metadata(s)) (void)reconcile_send_meta_command(s, &command);
+    if (may_change_metadata(s)) (void)controller_send_meta_command(s, &command);
 }
 
 /* Returns whether the local replica is a new MODE multi replica that has not caught up. */

@@ -14,7 +14,7 @@
  * A change of leader ends the comparison. A member that receives the first COMPARE too
  * late, because a message was lost, misses the index. The leader then tries again. */
 #include "base/mutation.h"
-#include "controller/integrity.h"
+#include "controller/reconcile/integrity.h"
 #include "store/corruption.h"
 
 enum { POLL_MS = 100, ATTEMPTS_MAX = 3, RECOUNT_PAUSE_MS = 10000 };

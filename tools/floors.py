@@ -44,7 +44,7 @@ PURE_SYSTEM = {
 }
 
 USES_SHOWN_MAX = 5  # For each step of a cycle.
-# The modules whose folders still form a cycle. Never add one.
+# The modules whose folders form a cycle. Never add one. src/data/README.md explains its cycle.
 CYCLIC_MODULES = {"data", "sim"}
 
 # The share of the C files that a change to each header may rebuild.

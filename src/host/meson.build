@@ -33,6 +33,7 @@ host_sources = files(
     'engine/kv_rocksdb.c',
     'engine/lmdb_cursor.c',
     'engine/metadata_file.c',
+    'engine/read_guard.c',
     'engine/rocksdb_errors.c',
     'engine/rocksdb_maintenance.c',
     'engine/rocksdb_read.c',

@@ -9,6 +9,7 @@
 
 #include "base/check.h"
 #include "base/file_error.h"
+#include "host/engine/read_guard.h"
 #include "host/engine/rocksdb_state.h"
 #include "host/os/allocation.h"
 #include "host/os/memory.h"
@@ -228,9 +229,11 @@ static bool search_block_cache(struct kv_reader *r, struct bytes key, bool is_tr
                                const struct held_record **held)
 {
     char *text = NULL;
+
+    read_guard_set(true);
     rocksdb_pinnableslice_t *slice = rocksdb_get_pinned(r->e->db, r->snapshot->cached_only,
                                                         bytes_as_chars(key), key.len, &text);
-
+    read_guard_set(false);
     if (text != NULL) {
         rocksdb_free(text);
         return false;
@@ -406,7 +409,9 @@ static void seek_iterator(struct rocks_iterator *i)
 
     i->is_at_gap = i->is_at_end = false;
     i->fetch_kind = KV_FETCH_SEEK;
+    read_guard_set(i->is_cache_only);
     rocksdb_iter_seek(i->it, bytes_as_chars(key), key.len);
+    read_guard_set(false);
     charge_skips_since(i, skips);
 }
 
@@ -467,7 +472,9 @@ static enum iterator_status probe_range(struct kv_reader *r, struct bytes end, b
     const uint64_t skips = count_skips(i);
     char *text = NULL;
 
+    read_guard_set(is_cache_only);
     rocksdb_iter_seek(probe.it, (const char *)i->from.at, i->from.len);
+    read_guard_set(false);
     rocksdb_iter_get_error(probe.it, &text);
     const enum iterator_status status = rocksdb_iter_valid(probe.it) ? ITERATOR_AT_RECORD
                                         : text == NULL               ? ITERATOR_AT_END
@@ -585,7 +592,9 @@ static enum iterator_status advance_iterator(struct kv_reader *r)
         seek_iterator(i);
     } else {
         const uint64_t skips = count_skips(i);
+        read_guard_set(i->is_cache_only);
         rocksdb_iter_next(i->it);
+        read_guard_set(false);
         charge_skips_since(i, skips);
     }
     i->fetch_kind = KV_FETCH_SCAN;

@@ -688,6 +688,8 @@ static void name_server_problem(const struct shard_view *view, struct server_id 
     const char *state = refusal == SHARD_DISK_FULL     ? "has a full disk"
                         : refusal == SHARD_NO_MEMORY   ? "is at its memory limit"
                         : refusal == SHARD_LOG_CORRUPT ? "has a corrupt log"
+                        : refusal == SHARD_TOO_FEW_REPLICAS
+                            ? "has fewer followers than ACK requires"
                         : bytes_equal(problem, BYTES_OF(REFUSAL_DISK_HUNG))
                             ? "has a disk that does not respond"
                             : "cannot take part in writes";

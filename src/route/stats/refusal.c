@@ -19,7 +19,7 @@ static const struct {
      "it leads since just now, and is not ready yet", "wait a few seconds, then check again"},
     {SHARD_TOO_FEW_REPLICAS, "fewer followers are reachable than ACK requires",
      "fewer followers answer than ACK asks for",
-     "start the missing servers, or lower ACK: sennit keyspace alter --help"},
+     "start or add servers, or lower ACK: sennit keyspace alter --help"},
     {SHARD_BACKLOG_FULL, "too many writes are waiting for a majority or for a slow disk",
      "too many writes wait for a majority, or for a slow disk",
      "check the disks and the network of the shard's servers; writes resume "

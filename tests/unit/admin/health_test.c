@@ -157,11 +157,11 @@ static const struct health_case {
      "alter k ACK 1"},
     {PRIMARY "ACK 2", "LF.", "fewer followers answer than ACK asks for", HEALTH_UNWRITABLE, true,
      false, 0, 0, "fewer followers answer than ACK asks for; 1 of 3 replicas is unreachable (n3)",
-     "start the missing servers"},
+     "start or add servers"},
     /* Like the previous case, but the leader runs version 0.1.0, which does not report
      * the missing followers itself. */
     {PRIMARY "ACK 2", "LF.", "", HEALTH_UNWRITABLE, true, false, 0, 0, "fewer followers",
-     "start the missing servers"},
+     "start or add servers"},
     {PRIMARY "ACK 1", "LF.", "", HEALTH_AT_RISK, true, true, 0, 1, "(n3)", "start n3"},
     {PRIMARY "ACK async", "LF.", "", HEALTH_AT_RISK, true, true, 0, 1, "(n3)", "start n3"},
     /* With ACK 1 and 5 replicas, a commit needs 2 replicas and an election needs 4

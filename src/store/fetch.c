@@ -150,8 +150,10 @@ static void search_element(const void *arg)
 
 uint64_t store_fetch_effect(struct store *s, const struct effect *e, bool merges)
 {
+    if (e->kind == EFFECT_FREE_PAGES)
+        return store_defers_page_sweep(s, e->key) ? store_awaited_fetch(s) : 0;
     if ((e->flags & EFFECT_SYSTEM) != 0 || e->type >= ITEM_PAGE || e->kind == EFFECT_FLUSH ||
-        e->kind == EFFECT_FREE_PAGES || e->kind == EFFECT_RENAME)
+        e->kind == EFFECT_RENAME)
         return 0;
     if (!merges && !effect_reads_data(e) && !ttl_count_is_active(s)) return 0;
     const uint64_t tag = store_fetch_key(s, e->key), failures = s->n_read_failures;

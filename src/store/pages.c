@@ -550,26 +550,57 @@ bool store_try_find_deleted_tree(struct store *s, struct bytes *key, bool *is_de
 /* Each call removes at most PAGES_MAX pages. The system item `deleted_key` stores the position at
  * which to continue, so that removed pages are not scanned again. That item is deleted after the
  * last page. */
+enum { SWEEP_PAGES_MAX = 200 };
+
+/* Sets `w` to a walk over the remaining pages of a deleted collection, and `key` to a key of one of
+ * its pages. Returns false if the collection has been swept. */
+static bool begin_page_sweep(struct store *s, struct bytes deleted_key, uint8_t key[PAGE_KEY_BYTES],
+                             struct key_walk *w)
+{
+    struct item item;
+
+    if (deleted_key.len != STORE_DELETED_TREE_KEY_BYTES ||
+        !store_find_system_item(s, deleted_key, &item))
+        return false;
+    memcpy(key, deleted_key.at + 1, deleted_key.len - 1);
+    const uint64_t first = page_position_of((struct bytes){key, PAGE_KEY_BYTES}).v;
+    /* All replicas must remove the same pages, so the walk cannot pause. */
+    *w = (struct key_walk){
+        .at = {item.value.len == sizeof first ? load_u64le(item.value.at) : first},
+        .end = {page_position_at(first, UINT64_MAX) + 1},
+        .steps = WALK_UNLIMITED};
+    return true;
+}
+
+bool store_defers_page_sweep(struct store *s, struct bytes deleted_key)
+{
+    uint8_t key[PAGE_KEY_BYTES] = {0};
+    struct key_walk w;
+    struct item item;
+    struct bytes found;
+    bool is_deferred = false;
+
+    if (!begin_page_sweep(s, deleted_key, key, &w)) return false;
+    for (uint32_t n = 0;
+         n <= SWEEP_PAGES_MAX && store_try_walk(s, &w, &found, &item, &is_deferred);)
+        n++;
+    return is_deferred;
+}
+
 void store_stage_page_sweep(struct store *s, struct log_index index, struct bytes deleted_key)
 {
-    enum { PAGES_MAX = 200 };
     uint8_t key[PAGE_KEY_BYTES] = {0}, next[sizeof(uint64_t)];
     const struct bytes page = {key, sizeof key};
+    struct key_walk w;
     struct item item;
     struct bytes found;
     uint32_t n = 0;
     bool more;
 
-    if (deleted_key.len != STORE_DELETED_TREE_KEY_BYTES ||
-        !store_find_system_item(s, deleted_key, &item))
-        return;
-    memcpy(key, deleted_key.at + 1, deleted_key.len - 1);
-    const uint64_t first = page_position_of(page).v;
-    uint64_t from = item.value.len == sizeof next ? load_u64le(item.value.at) : first;
-    /* All replicas must remove the same pages, so the walk cannot pause. */
-    struct key_walk w = {
-        .at = {from}, .end = {page_position_at(first, UINT64_MAX) + 1}, .steps = WALK_UNLIMITED};
-    while ((more = store_walk(s, &w, &found, &item)) && n < PAGES_MAX) {
+    if (!begin_page_sweep(s, deleted_key, key, &w)) return;
+    uint64_t from = w.at.v;
+    s->coldness = COLDNESS_MAX; /* A follower then fetches the pages for the next sweep. */
+    while ((more = store_walk(s, &w, &found, &item)) && n < SWEEP_PAGES_MAX) {
         from = w.at.v;
         if (memcmp(found.at, key, deleted_key.len - 1) != 0) continue;
         w.skip = 0;

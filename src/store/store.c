@@ -759,8 +759,11 @@ static void run_stage_effect(const void *arg)
 
     if (is_collection_effect(a->e) && stage_collection_effect(a->s, a->index, a->e, a->is_final))
         return;
-    if (UNLIKELY(a->e->flags == (EFFECT_SYSTEM | EFFECT_CREATED)))
-        a->s->deleted_trees_max += a->e->key.at[0] == SYSTEM_DELETED_TREE;
+    if (UNLIKELY(a->e->flags == (EFFECT_SYSTEM | EFFECT_CREATED)) &&
+        a->e->key.at[0] == SYSTEM_DELETED_TREE) {
+        a->s->deleted_trees_max++;
+        if (a->s->root.gen != 0) a->s->coldness = COLDNESS_MAX; /* See store_stage_page_sweep(). */
+    }
     struct node *n = make_node_for_effect(a->s, a->index, a->e, effect_position(a->e));
     if (n != NULL) add_staged_node(a->s, a->index, n);
 }

@@ -569,6 +569,8 @@ void store_stage_page_sweep(struct store *s, struct log_index index, struct byte
 
 /* Returns true if the result of the effect `e` depends on stored data. */
 bool effect_reads_data(const struct effect *e);
+/* Reads the pages that the next store_stage_page_sweep() deletes. Returns true if that is deferred. */
+bool store_defers_page_sweep(struct store *s, struct bytes deleted_key);
 /* Connects the store's reader with `deferral` and `fetcher`. */
 void store_init_deferral(struct store *s);
 /* Like store_fetch_key(), for an item that is not in memory. */

@@ -21,6 +21,9 @@ READS = {
     "huge": ([("GET", "k:huge")], lambda replies: replies == [HUGE]),
     "range": ([("GETRANGE", "k:huge", 1, -1)], lambda replies: replies == [HUGE[1:]]),
     "list": ([("LRANGE", "k:{l}", 0, -1)], lambda replies: replies == [MEMBERS]),
+    "watch": ([("WATCH", key(100))], lambda replies: replies == ["OK"]),
+    "blpop": ([("BLPOP", "k:{l}", 0)], lambda replies: replies == [[b"k:{l}", MEMBERS[0]]]),
+    "del": ([("DEL", "k:{l}")], lambda replies: replies == [1]),
     "multi": ([("MULTI",), ("INCR", "k:{l}n"), ("LINDEX", "k:{l}", 4000), ("EXEC",)],
               lambda replies: replies[-1] == [1, MEMBERS[4000]]),
     "script": ([("EVAL", "redis.call('INCR', KEYS[2]); return {redis.call('GET', KEYS[2]), "
@@ -49,7 +52,8 @@ def start_cold(make_cluster, preload, mode, timeout):
 
 @pytest.mark.parametrize("mode", MODES)
 @pytest.mark.parametrize("name", READS)
-@pytest.mark.long_except("keys-raft", "range-primary", "script-multi", "multi-paxos")
+@pytest.mark.long_except("keys-raft", "range-primary", "script-multi", "multi-paxos",
+                         "watch-raft", "del-raft")
 def test_other_clients_go_on_while_a_read_hangs(make_cluster, library, mode, name):  # noqa: F811
     commands, is_correct = READS[name]
     server, disk = start_cold(make_cluster, library, mode, "60s")
@@ -61,6 +65,49 @@ def test_other_clients_go_on_while_a_read_hangs(make_cluster, library, mode, nam
             assert other("GET", "k:hot") == b"%d" % n
         disk.order(0)
         assert is_correct([waiting.read() for _ in commands])
+
+
+def test_a_blocking_stream_read_waits_for_its_pages(make_cluster, library):  # noqa: F811
+    cluster = make_cluster(0, args=["--request-timeout", "60s"])
+    server, disk = start(cluster, "raft", library)
+    with server.conn() as c:
+        c.pipeline([("XADD", "k:s", n + 1, "f", member) for n, member in enumerate(MEMBERS)])
+    store(server, keys_for(2))
+    assert server.terminate() == 0
+    cluster.restart(server)
+    cluster.wait_writes(server, "k:hot")
+    assert server.ask("XLEN", "k:s") == len(MEMBERS)
+    disk.order(HANGS, ".sst", "read")
+    with server.conn(timeout=60) as waiting:
+        waiting.send_raw(encode("XREAD", "COUNT", 1, "BLOCK", 0, "STREAMS", "k:s", 4000))
+        wait_until(lambda: int(server.info()["store_fetches_running"]) > 0, what="a fetch")
+        assert server.ask("GET", "k:hot") == b"1"
+        disk.order(0)
+        assert waiting.read() == [[b"k:s", [[b"4001-0", [b"f", MEMBERS[4000]]]]]]
+
+
+def test_a_read_waits_for_an_index_partition(make_cluster, library):  # noqa: F811
+    """RocksDB reads an index partition despite the read tier: src/host/engine/read_guard.h."""
+    cluster = make_cluster(0, args=["--request-timeout", "60s", "--memory", "64mb"])
+    server, disk = start(cluster, "raft", library)
+    values = {key(n): random.Random(n).randbytes(100) for n in range(60_000)}
+    with server.conn(timeout=60) as c:
+        assert c.pipeline([("SET", *pair) for pair in values.items()]) == ["OK"] * len(values)
+        for n in range(200):
+            assert c("SET", f"filler{n}", b"x" * 100_000) == "OK"
+    checkpoint(server)
+    assert server.terminate() == 0
+    cluster.restart(server)
+    cluster.wait_writes(server, "k:hot")
+    with server.conn(timeout=60) as c:
+        for n in range(200):  # These reads evict the partitions from the cache.
+            assert c("GETRANGE", f"filler{n}", 0, 0) == b"x"
+    disk.order(HANGS, ".sst", "read")
+    with server.conn(timeout=60) as waiting:
+        waiting.send_raw(encode("MGET", *map(key, range(500))))
+        wait_until(lambda: int(server.info()["store_fetches_running"]) > 0, what="a fetch")
+        disk.order(0)
+        assert waiting.read() == [values[key(n)] for n in range(500)]
 
 
 def test_a_large_request_frees_its_shard_when_a_read_hangs(make_cluster, library):  # noqa: F811

@@ -55,3 +55,16 @@ def test_short_reads_overtake_a_large_request_and_see_none_of_its_changes(make_c
 
     with server.conn(timeout=120) as writer, server.conn(timeout=120) as reader:
         assert any(overtakes() for _ in range(10))
+
+
+@pytest.mark.slow
+def test_a_planned_failover_acknowledges_the_writes_before_a_script(make_cluster):
+    servers = make_cluster(3, args=("--busy-reply-threshold", "60s", "--request-timeout", "60s"))
+    script = "for i = 1, 3e5 do redis.call('HINCRBY', KEYS[1], 0, 1) end"
+    assert servers[0].ask("FAILOVER", "default", "TO", servers[0].name) == "OK"
+    with servers[1].conn(timeout=120) as c:
+        c.send_raw(encode("RPUSH", "list", 1) + encode("EVAL", script, 1, "hash"))
+        wait_until(lambda: counters(servers, "requests_split") > 0)
+        assert servers[0].ask("FAILOVER", "default", "TO", servers[2].name) == "OK"
+        assert [c.read(), c.read()] == [1, None]
+        assert c("HGET", "hash", 0) == b"300000"

@@ -11,7 +11,9 @@
 #include "route/request/request_eval.h"
 #include "route/request/request_queue.h"
 #include "route/request/request_wait.h"
+#include "shard/replica/fetch.h"
 #include "shard/shard.h"
+#include "store/corruption.h"
 
 enum {
     /* Maximum number of blocked commands in one queue that the leader notifies at a time.
@@ -512,6 +514,7 @@ enum pop_order {
      * first. */
     POP_AFTER_OTHERS,
     POP_NOW,
+    POP_DEFERRED, /* A read of the keys was deferred (store/fetch.h). */
 };
 
 static enum pop_order check_pop_order(const struct server *s, const struct try_context *t,
@@ -519,6 +522,7 @@ static enum pop_order check_pop_order(const struct server *s, const struct try_c
 {
     const struct blocking_context context = make_blocking_context(s, t->gs,
                                                                   (t->flags & TRY_WAS_QUEUED) != 0);
+    struct store *store = shard_store(t->gs->shard);
     enum pop_order order = POP_NO_ELEMENT;
 
     *nth = 0;
@@ -527,7 +531,13 @@ static enum pop_order check_pop_order(const struct server *s, const struct try_c
         return POP_NOW;
     for (; *nth < t->parsed.n_keys; ++*nth) {
         const struct wait_condition d = blocking_wait_condition(&t->parsed, *nth);
+        const uint64_t failures = store_read_failure_count(store);
+        const struct kv_deferral outer = store_begin_deferral(store, true);
         const uint64_t n_available = blocking_count_servable(&context, &d);
+        if (store_end_deferral(store, outer)) {
+            (void)store_clear_failures_since(store, failures);
+            return POP_DEFERRED;
+        }
         if (n_available == 0) continue;
         if (n_available == BLOCKING_SERVE_ALL) return POP_NOW;
         const uint32_t rank = count_waiters_ahead(t->lease->owner, &d, t->waiter);
@@ -676,8 +686,9 @@ static enum shard_refusal evaluate_try(struct server *s, struct try_context *t)
         return SHARD_ACCEPTED;
     }
     t->waiter = hmap_find(&t->lease->by_ticket, t->ticket);
-    if (t->waiter == NULL && t->parsed.type != ITEM_STREAM) record_pop_usage(t);
     const enum pop_order order = check_pop_order(s, t, &nth);
+    if (order == POP_DEFERRED) return fetch_refuse_request(shard, &t->request);
+    if (t->waiter == NULL && t->parsed.type != ITEM_STREAM) record_pop_usage(t);
     if (order == POP_NOW && !(t->flags & TRY_PEEK_ONLY)) return serve_try(s, t, nth);
     if (order == POP_NO_ELEMENT && t->parsed.type == ITEM_STREAM && !(t->flags & TRY_WAS_QUEUED) &&
         (t->waiter == NULL || !(t->parsed.command->flags & CF_WRITE)))
@@ -742,6 +753,7 @@ enum shard_refusal evaluate_blocking_request(struct server *s, struct group_stat
     }
     t.request = request_to_shard_request(s, r);
     t.request.borrowed_block = t.request.arrays_block = NULL;
+    t.request.fetch = &r->fetch;
     t.request.txn_fingerprint = t.request.request_id.len > 0 ? hash64_seed(command, r->resp) : 0;
     return request_keys_belong_to_group(s, r) ? evaluate_try(s, &t) : SHARD_PREFIX_CLOSED;
 }

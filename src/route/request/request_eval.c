@@ -135,6 +135,7 @@ enum shard_refusal evaluate_watch(struct server *s, struct group_state *gs, stru
                                     .position = request_required_position(r),
                                     .now = s->wall,
                                     .ticket = r->serial,
+                                    .fetch = &r->fetch,
                                     .may_run_in_steps = true};
 
     if (!request_keys_belong_to_group(s, r)) return SHARD_PREFIX_CLOSED;

@@ -33,8 +33,12 @@ void expiry_sweep_dead_pages(struct shard *s, uint64_t staged_max)
         /* Copy the key, because the pointer that the store returned is valid only until
          * the next store call. */
         key.at = memcpy(copy, key.at, key.len);
-        shard_emit_effect(
-            s, &(struct effect){.kind = EFFECT_FREE_PAGES, .flags = EFFECT_SYSTEM, .key = key});
+        const struct effect sweep = {.kind = EFFECT_FREE_PAGES, .flags = EFFECT_SYSTEM, .key = key};
+        if (store_fetch_effect(s->store, &sweep, false) != 0) {
+            if (!shard_has_cleanup_backlog(s)) s->cleanup.index = s->applied;
+            return;
+        }
+        shard_emit_effect(s, &sweep);
         if (s->config.counts != NULL && !store_find_system_item(s->store, key, &item))
             s->config.counts->collections_swept++;
     }

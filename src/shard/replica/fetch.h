@@ -13,12 +13,12 @@
 /* Starts background reads of the request's keys. Returns the tag (id) of the last read, or 0 if the
  * request need not wait. */
 uint64_t shard_fetch_keys(struct shard *s, const struct shard_request *q);
+/* Returns the refusal for a request that was undone after a deferred read. */
+enum shard_refusal fetch_refuse_request(struct shard *s, const struct shard_request *q);
 
 /* ---- for use within src/shard ---- */
 /* Returns whether the request must wait for a disk read, and then sets q->fetch. */
 bool fetch_delays_request(struct shard *s, const struct shard_request *q);
-/* Returns the refusal for a request that was undone after a deferred read. */
-enum shard_refusal fetch_refuse_request(struct shard *s, const struct shard_request *q);
 /* Returns the highest index, at most `commit`, that can be applied without waiting for the disk.
  * Starts background reads for the later entries. */
 struct log_index fetch_apply_limit(struct shard *s, struct log_index commit);

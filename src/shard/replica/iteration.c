@@ -308,6 +308,9 @@ void shard_take_discarded(struct shard *s, struct shard_out *out)
  * sends these entries in this iteration. */
 static void propose_background_entries(struct shard *s, struct wal *wal, struct shard_out *out)
 {
+    /* The earlier writes must be applied and acknowledged before the leadership is transferred. */
+    if (UNLIKELY(s->steps.is_suspended) && raft_may_propose(s->raft) == RAFT_TRANSFERRING)
+        steps_cancel(s);
     /* MODE multi eviction and resharding wait for a suspended request by themselves. */
     if (UNLIKELY(s->steps.is_suspended) && !mode_merges_writes(s)) return;
     lock_on_iteration(s);

@@ -239,7 +239,7 @@ def test_bad_ids_are_rejected_and_xinfo_gives_valid_ones(three):
 
 
 def body_of(entry_id):
-    """Returns the fields of an id (src/shard/multi/replication/site_feed_cursor.h), without the checksum."""
+    """Returns the fields of an id (site_feed_cursor.h), without the checksum."""
     digits = entry_id.split("-")[1][1:]
     groups = [digits[at:at + 5] for at in range(0, len(digits), 5)]
     return bytearray(b"".join(int(g).to_bytes(len(g) // 2, "little") for g in groups)[:-4])

@@ -87,7 +87,7 @@ def test_a_blocking_stream_read_waits_for_its_pages(make_cluster, library):  # n
 
 
 def test_a_read_waits_for_an_index_partition(make_cluster, library):  # noqa: F811
-    """RocksDB reads an index partition despite the read tier: src/host/engine/read_guard.h."""
+    """RocksDB reads an index partition despite the read tier: src/host/os/read_guard.h."""
     cluster = make_cluster(0, args=["--request-timeout", "60s", "--memory", "64mb"])
     server, disk = start(cluster, "raft", library)
     values = {key(n): random.Random(n).randbytes(100) for n in range(60_000)}

@@ -233,7 +233,7 @@ config_parser = ['config/config.c', 'config/config_hint.c', 'config/config_parse
     'config/config_problems.c', 'config/redis_directive.c', 'config/text_file.c']
 engine = ['engine/directory.c', 'engine/fetch_results.c', 'engine/identity_file.c', 'engine/key_filter.c',
     'engine/kv_rocksdb.c', 'engine/rocksdb_maintenance.c', 'engine/rocksdb_read.c', 'engine/rocksdb_write.c',
-    'engine/read_guard.c',
+    'os/read_guard.c',
     'engine/garbage_samples.c', 'engine/rocksdb_reclaim.c', 'engine/rocksdb_space.c',
     'engine/metadata_file.c', 'engine/rocksdb_errors.c', 'engine/table_file.c', 'os/memory.c',
     'os/priority.c']

@@ -9,10 +9,10 @@
 
 #include "base/check.h"
 #include "base/file_error.h"
-#include "host/engine/read_guard.h"
 #include "host/engine/rocksdb_state.h"
 #include "host/os/allocation.h"
 #include "host/os/memory.h"
+#include "host/os/read_guard.h"
 #include "store/disk/held_records.h"
 #include "store/disk/record.h"
 

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """feed.py [--length N] - the cursor of the change feed of MODE multi.
 
-A reader's cursor has two version vectors (src/shard/multi/replication/site_feed_cursor.h).  `done` includes the
+A reader's cursor has two version vectors (site_feed_cursor.h).  `done` includes the
 log entries that were reported.  Each read reports one more entry, with the site's current value of
 that entry's key.  `shown` includes every write that such a value may reflect.
 

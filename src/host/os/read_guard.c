@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Replaces pread(). See read_guard.h. This file does not include unistd.h, which renames pread(). */
-#include "host/engine/read_guard.h"
+#include "host/os/read_guard.h"
 
 #include <dlfcn.h>
 #include <errno.h>

@@ -85,9 +85,7 @@ ssize_t pread(int fd, void *into, size_t len, off_t offset)
                              (fault->offset < 0 ||
                               (offset <= fault->offset && fault->offset < offset + (off_t)len));
 
-    /* The name "loop" selects only the reads of the event loop. */
-    return is_selected && (should_fail_on_descriptor("pread", fd) ||
-                           (gettid() == getpid() && should_fail_on_descriptor("loop", fd)))
+    return is_selected && should_fail_on_descriptor("pread", fd)
                ? -1
                : REAL(pread)(fd, into, len, offset);
 }

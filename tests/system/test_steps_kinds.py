@@ -25,8 +25,8 @@ def test_requests_with_many_keys(cluster, name, options, tag):  # noqa: F811
     with cluster[0].conn(timeout=120) as c:
         assert in_steps(cluster, lambda: c("MSET", *pairs(keys, 1))) == "OK"
         assert in_steps(cluster, lambda: c("MGET", *keys)) == [b"1"] * N
-        assert in_steps(cluster, lambda: c("WATCH", *keys)) == "OK"
-        assert c.transaction(["MSET", *pairs(keys, 2)]) == ["OK"]
+        assert c("WATCH", *keys) == "OK"
+        assert in_steps(cluster, lambda: c.transaction(["MSET", *pairs(keys, 2)])) == ["OK"]
     for server in cluster:
         with server.conn(timeout=120) as c:
             wait_until(lambda: c("MGET", *keys) == [b"2"] * N)

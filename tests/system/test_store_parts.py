@@ -329,7 +329,7 @@ def wait_for_startup_reads(sample, count_calls):
 def test_a_read_that_waits_for_the_disk_delays_no_other_client(samples, command, error):
     """The reads fail until another client has been served."""
     sample = samples(1)
-    server, count_calls = start_with_fault(sample, "loop", error, range(0))
+    server, count_calls = start_with_fault(sample, "pread", error, range(0))
     wait_for_startup_reads(sample, count_calls)
     assert server.ask("EXISTS", "raft:hash") == 1
     with server.conn() as reader, server.conn() as other, \
@@ -353,7 +353,7 @@ def test_a_read_that_waits_for_the_disk_delays_no_other_client(samples, command,
 @pytest.mark.slow
 def test_a_write_that_cannot_read_fails_and_changes_nothing(samples):
     sample = samples(1)
-    server, count_calls = start_with_fault(sample, "loop", errno.EIO, range(0))
+    server, count_calls = start_with_fault(sample, "pread", errno.EIO, range(0))
     wait_for_startup_reads(sample, count_calls)
     assert server.ask("EXISTS", "raft:hash") == 1
     script = "redis.call('HSET', KEYS[1], '0', 'new'); return redis.call('HGETALL', KEYS[1])"
@@ -363,7 +363,7 @@ def test_a_write_that_cannot_read_fails_and_changes_nothing(samples):
         os.pwrite(fault.fileno(), struct.pack("=q", 1 << 40), 16)
         reply = server.ask("EVAL", script, 1, "raft:hash")
         os.pwrite(fault.fileno(), struct.pack("=q", 0), 16)
-    assert isinstance(reply, Error) and "nothing was applied, try again" in str(reply), reply
+    assert isinstance(reply, Error) and "the disk has not returned the data" in str(reply), reply
     wait_until(lambda: not sample.read(server))
 
 

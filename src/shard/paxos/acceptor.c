@@ -453,7 +453,7 @@ bool acceptor_receive(struct shard *s, struct server_id from, struct bytes body,
     if (!s->is_ready) return true;
     if (UNLIKELY(!a->seal.has_loaded_fence)) acceptor_load_fence(s);
     a->had_space = has_space;
-    if (LIKELY(!s->steps.is_suspended) || IS_MUTANT(s->config.mutant, paxos_replies_in_steps)) {
+    if (LIKELY(!s->steps.is_suspended)) {
         deliver_held_messages(s);
         return deliver_message(s, from, body, block);
     }

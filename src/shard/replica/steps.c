@@ -332,7 +332,8 @@ static void undo_evaluation(struct shard *s)
     struct large_request *r = s->steps.request;
 
     set_suspended(s, false);
-    if (!IS_MUTANT(s->config.mutant, site_cancel_keeps_changes, leader_cancel_keeps_changes))
+    if (!IS_MUTANT(s->config.mutant, site_cancel_keeps_changes, leader_cancel_keeps_changes,
+                   paxos_cancel_keeps_changes))
         evaluation_undo_suspended(s, &r->q, &r->reply_bytes);
     end_evaluation(s);
 }

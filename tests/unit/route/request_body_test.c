@@ -87,7 +87,7 @@ static void setup(size_t n_missing_bytes)
     fixture.r.body = buf_new(&fixture.mem);
     fixture.foreign_key = -1;
     fixture.args[0] = BYTES_OF("MGET");
-    for (uint8_t i = 0; i < N_KEYS; i++) {
+    for (uint8_t i = 0; i < (uint8_t)N_KEYS; i++) {
         fixture.keys[i][0] = i;
         fixture.args[1 + i] = (struct bytes){fixture.keys[i], KEY_BYTES};
     }

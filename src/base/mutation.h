@@ -28,6 +28,7 @@ static inline bool mutant_is_in(const char *name, const char *list)
             n++, list++;
         if (*n == '\0' && (*list == '\0' || *list == ',')) return true;
         list = strchr(list, ' ');
-        if (list++ == NULL) return false;
+        if (list == NULL) return false;
+        list++;
     }
 }

@@ -26,6 +26,6 @@ struct store_scan {
 };
 
 /* Calls scan->visit() for each item. The scan never stops between items that share a sort position.
- * Returns false if the scan has passed the last item. A temporary disk error uses up all steps, so
+ * Returns false if the scan has passed the last item. A deferred read uses up all steps, so
  * a scan may visit nothing. */
 bool store_scan(struct store *s, struct store_scan *scan);

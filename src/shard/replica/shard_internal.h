@@ -30,7 +30,7 @@ enum { EXPIRY_STAGED_PER_ENTRY_MAX = 200 };
 /* Logs the removal of the B+tree pages that deleted collections (hashes, lists, ...) have
  * left behind. Stops once the store has `staged_max` items with uncommitted changes. */
 void expiry_sweep_dead_pages(struct shard *s, uint64_t staged_max);
-/* Finds a deleted collection that still has pages. After a temporary disk error, returns false and
+/* Finds a deleted collection that still has pages. After a deferred read, returns false and
  * requests another cleanup. */
 bool expiry_find_deleted_tree(struct shard *s, struct bytes *key);
 

@@ -11,7 +11,7 @@ import store_files
 from cluster import run, wait_until
 from table_parts import table_parts
 from test_store_damage import check, checkpoint, send, status
-from test_store_parts import has_refused
+from test_store_parts import SALVAGED, has_refused
 from wire import Error
 
 SECTOR_BYTES = 4096
@@ -67,6 +67,8 @@ def test_the_status_and_save_name_the_corrupt_shard(make_cluster):
     sizes = store_files.files(server.data, "*.sst")
     zero_sector(max(sizes, key=sizes.get), 200)
     cluster.restart(server)
+    assert find_failed_keys(server, values)
+    wait_until(lambda: SALVAGED in server.log_text(), 30, "the restart that repairs the store")
     assert find_failed_keys(server, values)
     lines = wait_until(lambda: "accept-loss" in (out := status(server).stdout) and out.splitlines())
     assert "some keys of k fail until you restore a backup" in lines[0]

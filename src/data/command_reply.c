@@ -100,25 +100,19 @@ static void reply_key_spec(struct reply *r, const struct key_spec *spec)
 
     reply_bulk_str(r, "begin_search");
     reply_map(r, 2);
-    reply_bulk_str(r, "type");
-    reply_bulk_str(r, "index");
+    reply_map_field_str(r, "type", "index");
     reply_bulk_str(r, "spec");
     reply_map(r, 1);
-    reply_bulk_str(r, "index");
-    reply_int(r, spec->index);
+    reply_map_field_int(r, "index", spec->index);
 
     reply_bulk_str(r, "find_keys");
     reply_map(r, 2);
-    reply_bulk_str(r, "type");
-    reply_bulk_str(r, "range");
+    reply_map_field_str(r, "type", "range");
     reply_bulk_str(r, "spec");
     reply_map(r, 3);
-    reply_bulk_str(r, "lastkey");
-    reply_int(r, spec->last);
-    reply_bulk_str(r, "keystep");
-    reply_int(r, spec->step);
-    reply_bulk_str(r, "limit");
-    reply_int(r, 0);
+    reply_map_field_int(r, "lastkey", spec->last);
+    reply_map_field_int(r, "keystep", spec->step);
+    reply_map_field_int(r, "limit", 0);
 }
 
 /* Returns the flag names for a key specification. "update" and "insert" are included only
@@ -283,7 +277,7 @@ static void reply_command_docs(struct reply *r, const struct bytes *args, uint32
 
 /* ---- COMMAND LIST, GETKEYS ---- */
 
-enum list_filter { LIST_ALL, LIST_MODULE, LIST_CATEGORY, LIST_PATTERN };
+enum list_filter { LIST_MODULE, LIST_CATEGORY, LIST_PATTERN, LIST_ALL };
 
 static bool matches_list_filter(const struct command *c, enum list_filter filter, struct bytes by)
 {
@@ -298,17 +292,13 @@ static bool matches_list_filter(const struct command *c, enum list_filter filter
 
 static void reply_command_list(struct reply *r, const struct bytes *args, uint32_t n_args)
 {
+    static const char *const filters[LIST_ALL] = {"module", "aclcat", "pattern"};
     const struct bytes by = n_args == 5 ? args[4] : (struct bytes){NULL, 0};
-    enum list_filter filter = LIST_ALL;
-    bool is_valid = n_args == 2;
+    const enum list_filter filter = n_args == 5 && bytes_equal_nocase(args[2], "filterby")
+                                        ? eval_match_keyword(args[3], filters, LIST_ALL)
+                                        : LIST_ALL;
 
-    if (n_args == 5 && bytes_equal_nocase(args[2], "filterby")) {
-        if (bytes_equal_nocase(args[3], "module")) filter = LIST_MODULE;
-        if (bytes_equal_nocase(args[3], "aclcat")) filter = LIST_CATEGORY;
-        if (bytes_equal_nocase(args[3], "pattern")) filter = LIST_PATTERN;
-        is_valid = filter != LIST_ALL;
-    }
-    if (!is_valid) {
+    if (filter == LIST_ALL && n_args != 2) {
         reply_error(r, error_by_code(ERROR_SYNTAX)->text);
         return;
     }

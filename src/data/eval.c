@@ -123,8 +123,7 @@ enum error_code eval_check_restricted_collection(const struct view *view, enum i
 bool eval_require_string(const struct command_call *call, const struct item *item)
 {
     if (LIKELY(item_is_string(item->type) || item->type == ITEM_NONE)) return true;
-    eval_reply_error(call, ERROR_WRONGTYPE);
-    return false;
+    return eval_fail(call, ERROR_WRONGTYPE);
 }
 
 uint64_t eval_string_len(const struct command_call *call, const struct item *item)
@@ -207,6 +206,11 @@ enum error_code eval_check_reply_capacity(const struct command_call *call, uint6
     return ERROR_REPLY_MEMORY;
 }
 
+bool eval_require_reply_space(const struct command_call *call, uint64_t bytes)
+{
+    return eval_require_ok(call, eval_check_reply_capacity(call, bytes));
+}
+
 static bool can_reply_by_reference(const struct command_call *call, const struct item *item)
 {
     return call->external != NULL && call->external->block == NULL &&
@@ -264,11 +268,7 @@ enum error_code eval_try_reply_string(const struct command_call *call, struct by
 
 bool eval_reply_string(const struct command_call *call, struct bytes key, const struct item *item)
 {
-    const enum error_code error = eval_try_reply_string(call, key, item);
-
-    if (LIKELY(error == ERROR_NONE)) return true;
-    eval_reply_error(call, error);
-    return false;
+    return eval_require_ok(call, eval_try_reply_string(call, key, item));
 }
 
 struct bytes eval_string_in_memory(const struct item *item)
@@ -392,26 +392,30 @@ uint32_t eval_match_keyword(struct bytes word, const char *const *names, uint32_
 
 bool eval_parse_int_arg(const struct command_call *call, uint32_t at, int64_t *out)
 {
-    if (parse_i64(call->args[at], out)) return true;
-    eval_reply_error(call, ERROR_NOT_INT);
-    return false;
+    return parse_i64(call->args[at], out) || eval_fail(call, ERROR_NOT_INT);
 }
 
 bool eval_parse_numkeys(const struct command_call *call, uint32_t at, uint32_t *n)
 {
     int64_t keys;
-    enum error_code error = ERROR_NONE;
 
-    if (!parse_i64(call->args[at], &keys) || keys < 1)
-        error = ERROR_NUMKEYS_ZERO;
-    else if (keys > (int64_t)(call->n_args - at - 1))
-        error = call->command->id == COMMAND_SINTERCARD ? ERROR_NUMKEYS : ERROR_SYNTAX;
-    if (error != ERROR_NONE) {
-        eval_reply_error(call, error);
-        return false;
-    }
+    if (!parse_i64(call->args[at], &keys) || keys < 1) return eval_fail(call, ERROR_NUMKEYS_ZERO);
+    if (keys > (int64_t)(call->n_args - at - 1))
+        return eval_fail(call,
+                         call->command->id == COMMAND_SINTERCARD ? ERROR_NUMKEYS : ERROR_SYNTAX);
     *n = (uint32_t)keys;
     return true;
+}
+
+bool eval_parse_pop_count(const struct command_call *call, enum error_code too_many, uint64_t *n)
+{
+    *n = 1;
+    if (call->n_args > 3) {
+        eval_reply_error_with_command(call, too_many);
+        return false;
+    }
+    return call->n_args == 2 || parse_nonnegative_i64(call->args[2], n) ||
+           eval_fail(call, ERROR_NOT_POSITIVE);
 }
 
 bool eval_parse_limit(const struct command_call *call, uint32_t at, uint64_t *max_count)
@@ -426,25 +430,6 @@ bool eval_parse_limit(const struct command_call *call, uint32_t at, uint64_t *ma
     }
     *max_count = limit > 0 ? (uint64_t)limit : UINT64_MAX;
     return true;
-}
-
-enum error_code eval_parse_mpop_args(const struct bytes *args, uint32_t n_args, enum item_type type,
-                                     struct mpop_args *out)
-{
-    int64_t keys, count = 1;
-
-    if (!parse_i64(args[1], &keys) || keys < 1) return ERROR_NUMKEYS_ZERO;
-    if (keys >= (int64_t)n_args - 2) return ERROR_SYNTAX;
-    uint32_t at = 2 + (uint32_t)keys;
-    const bool from_low_end = bytes_equal_nocase(args[at], type == ITEM_LIST ? "left" : "min");
-    if (!from_low_end && !bytes_equal_nocase(args[at], type == ITEM_LIST ? "right" : "max"))
-        return ERROR_SYNTAX;
-    if (at + 2 < n_args && bytes_equal_nocase(args[at + 1], "count")) {
-        at += 2;
-        if (!parse_i64(args[at], &count) || count < 1) return ERROR_COUNT_ZERO;
-    }
-    *out = (struct mpop_args){(uint32_t)keys, from_low_end, (uint64_t)count};
-    return at + 1 == n_args ? ERROR_NONE : ERROR_SYNTAX;
 }
 
 /* Returns the next key index in "numkeys key [key ...]", where numkeys is argument
@@ -464,7 +449,7 @@ uint32_t next_key_after_numkeys(uint32_t after, const struct bytes *args, uint32
     return next_key_in_numkeys_list(after, args, n_args, 1);
 }
 
-uint32_t next_key_after_timeout_numkeys(uint32_t after, const struct bytes *args, uint32_t n_args)
+uint32_t next_key_after_arg_numkeys(uint32_t after, const struct bytes *args, uint32_t n_args)
 {
     return next_key_in_numkeys_list(after, args, n_args, 2);
 }
@@ -477,8 +462,7 @@ uint32_t next_key_after_dest_numkeys(uint32_t after, const struct bytes *args, u
 bool eval_check_set_if_absent(const struct command_call *call)
 {
     usage_record(call->usage, call->command->id, USAGE_SET_IF_ABSENT);
-    if (call->strict) eval_reply_error(call, ERROR_STRICT);
-    return !call->strict;
+    return !call->strict || eval_fail(call, ERROR_STRICT);
 }
 
 bool eval_allows_field_ttls(const struct command_call *call)
@@ -497,8 +481,7 @@ bool eval_require_memory(const struct command_call *call, uint64_t bytes)
     if (mem_has_space(mem, bytes) ||
         (bytes <= REPLY_UNCHECKED_BYTES && bytes < mem_limit(mem) / 16))
         return true;
-    eval_reply_error(call, ERROR_COMMAND_MEMORY);
-    return false;
+    return eval_fail(call, ERROR_COMMAND_MEMORY);
 }
 
 void eval_unreachable(const struct command_call *call)
@@ -525,9 +508,7 @@ static bool admit_multi_master_write(const struct command_call *call)
     const struct view *view = call->view;
 
     if ((call->command->flags & CF_WRITE) == 0 || view->multi_master == NULL) return true;
-    const enum error_code error = view->multi_master->admit_write(view->ctx, call);
-    if (error != ERROR_NONE) eval_reply_error(call, error);
-    return error == ERROR_NONE;
+    return eval_require_ok(call, view->multi_master->admit_write(view->ctx, call));
 }
 
 static void run_command(const void *arg)

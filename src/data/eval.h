@@ -46,6 +46,8 @@ bool eval_reply_string(const struct command_call *call, struct bytes key, const 
 /* Returns ERROR_NONE if the reply may grow by `bytes`, or the error for the size or
  * memory limit that would be exceeded. */
 enum error_code eval_check_reply_capacity(const struct command_call *call, uint64_t bytes);
+/* Returns true if the reply may grow by `bytes`. Otherwise replies with an error. */
+bool eval_require_reply_space(const struct command_call *call, uint64_t bytes);
 /* Returns the item's string value, for parsing as a number. If the value is so long that
  * it is on disk or stored in chunks, returns empty bytes, which do not parse as a
  * number. */
@@ -91,6 +93,11 @@ static inline bool eval_fail(const struct command_call *call, enum error_code er
     eval_reply_error(call, error);
     return false;
 }
+/* Returns true if `error` is ERROR_NONE. Otherwise replies with that error. */
+static inline bool eval_require_ok(const struct command_call *call, enum error_code error)
+{
+    return LIKELY(error == ERROR_NONE) || eval_fail(call, error);
+}
 /* Replies with the error `error`, replacing %s in its text with the command's name. */
 void eval_reply_error_with_command(const struct command_call *call, enum error_code error);
 /* Implements eval_check_collection_allowed() for MODE paxos and for old feature levels. */
@@ -124,15 +131,9 @@ bool eval_parse_numkeys(const struct command_call *call, uint32_t at, uint32_t *
  * the limit is absent or 0. Returns false after replying with an error. */
 bool eval_parse_limit(const struct command_call *call, uint32_t at, uint64_t *max_count);
 
-/* The arguments of LMPOP and ZMPOP. */
-struct mpop_args {
-    uint32_t n_keys;
-    bool from_low_end; /* True for LEFT or MIN, false for RIGHT or MAX. */
-    uint64_t count;
-};
-/* Parses the arguments of LMPOP or ZMPOP. Returns an error code without replying. */
-enum error_code eval_parse_mpop_args(const struct bytes *args, uint32_t n_args, enum item_type type,
-                                     struct mpop_args *out);
+/* Parses "key [count]" for LPOP, SPOP and similar commands, and sets *n to the count or to 1.
+ * Returns false after replying with an error, which is `too_many` if more arguments follow. */
+bool eval_parse_pop_count(const struct command_call *call, enum error_code too_many, uint64_t *n);
 
 /* Returns true if the server can allocate `bytes` more within its memory limit. Otherwise
  * replies with a FULL error and returns false. */
@@ -187,9 +188,7 @@ static inline struct buf eval_scratch_buf(const struct command_call *call)
 }
 
 /* The following functions implement command_next_key() for commands whose key positions vary. This
- * one is for EVAL, FCALL and their variants. */
-uint32_t next_key_of_script(uint32_t after, const struct bytes *args, uint32_t n_args);
-/* Implements command_next_key() for MSETEX. */
+ * one is for MSETEX. */
 uint32_t next_key_of_msetex(uint32_t after, const struct bytes *args, uint32_t n_args);
 /* These three functions implement command_next_key() for SORT, GEORADIUS and
  * GEORADIUSBYMEMBER. They return the argument index of the source key, and then that of
@@ -204,8 +203,8 @@ uint32_t next_key_after_numkeys(uint32_t after, const struct bytes *args, uint32
  * for commands that take "destination numkeys key [key ...]". */
 uint32_t next_key_after_dest_numkeys(uint32_t after, const struct bytes *args, uint32_t n_args);
 /* Returns the index of the next key argument after args[after], or 0 if there is none,
- * for commands that take "timeout numkeys key [key ...]". */
-uint32_t next_key_after_timeout_numkeys(uint32_t after, const struct bytes *args, uint32_t n_args);
+ * for commands that take a timeout or a script and then "numkeys key [key ...]". */
+uint32_t next_key_after_arg_numkeys(uint32_t after, const struct bytes *args, uint32_t n_args);
 /* Returns the index of the next key argument after args[after], or 0 if there is none,
  * for commands that take "STREAMS key [key ...] id [id ...]". */
 uint32_t next_key_of_xread(uint32_t after, const struct bytes *args, uint32_t n_args);

@@ -7,7 +7,6 @@
 
 #include "data/collection/elements.h"
 #include "data/collection/hash_ex.h"
-#include "data/stream/stream_tree.h"
 #include "data/string/msetex.h"
 
 /* A summary of a command's consecutive effects (logged state changes) on one key. The

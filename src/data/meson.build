@@ -15,6 +15,7 @@ core_sources += files(
     'mirror_effects.c',
     'float80.c',
     'number.c',
+    'scan_options.c',
     'synopsis.c',
     'type.c',
     'archive/cut.c',

@@ -19,8 +19,7 @@ static uint32_t find_hash_tag_in_slots(uint32_t first_slot, uint32_t last_slot)
 
     check(first_slot <= last_slot);
     for (uint32_t tag = 0;; tag++) {
-        const uint32_t slot = key_slot(
-            (struct bytes){(const uint8_t *)text, format_i64(text, tag)});
+        const uint32_t slot = key_slot(format_i64_as_bytes(text, tag));
         if (slot >= first_slot && slot <= last_slot) return tag;
     }
 }
@@ -28,8 +27,8 @@ static uint32_t find_hash_tag_in_slots(uint32_t first_slot, uint32_t last_slot)
 struct bytes mirror_cursor_name(char out[MIRROR_NAME_MAX], struct bytes keyspace, uint32_t n_shards,
                                 uint32_t first_slot, uint32_t last_slot)
 {
-    snprintf(out, MIRROR_NAME_MAX, "%.*s:{%u" NAME_MIDDLE "%u", (int)keyspace.len,
-             (const char *)keyspace.at, find_hash_tag_in_slots(first_slot, last_slot), n_shards);
+    snprintf(out, MIRROR_NAME_MAX, "%.*s:{%u" NAME_MIDDLE "%u", BYTES_ARGS(keyspace),
+             find_hash_tag_in_slots(first_slot, last_slot), n_shards);
     return bytes_of_str(out);
 }
 

@@ -25,23 +25,8 @@ struct effect_validator {
      * agree. */
     uint64_t index_checksum, seed;
     /* The collection of the current effect, which is empty if the key is absent. */
-    enum item_type type;
-    struct collection c;
-    struct tree_pages pages;
+    struct collection_reader current;
 };
-
-static struct bytes find_page(void *ctx, uint64_t number)
-{
-    const struct effect_validator *k = ctx;
-
-    return k->view->get_page(k->view->ctx, k->c.id, number);
-}
-
-static void open_collection(struct effect_validator *k, const struct item *item)
-{
-    k->type = item->type;
-    collection_open(&k->c, item->value, &k->pages, eval_scratch_allocator(k->m->call));
-}
 
 static bool is_in_tree_part(struct bytes field, enum tree_part part)
 {
@@ -51,7 +36,7 @@ static bool is_in_tree_part(struct bytes field, enum tree_part part)
 /* Checks the removal of a range, which must stay inside one part of the tree. */
 static bool is_valid_range_removal(const struct effect_validator *k, const struct effect *e)
 {
-    const uint8_t part = data_type_of(k->type)->tree.range_part, end = (uint8_t)(part + 1);
+    const uint8_t part = data_type_of(k->current.type)->tree.range_part, end = (uint8_t)(part + 1);
 
     return e->field.at[0] == part && bytes_compare(e->field, e->value) < 0 &&
            bytes_compare(e->value, (struct bytes){&end, 1}) <= 0;
@@ -59,7 +44,7 @@ static bool is_valid_range_removal(const struct effect_validator *k, const struc
 
 /* ---- batch effects ---- */
 
-static const uint8_t *zset_element_score(struct bytes key, struct bytes value)
+static const uint8_t *encoded_score(struct bytes key, struct bytes value)
 {
     return is_in_tree_part(key, PART_SCORES) ? key.at + 1 : value.at;
 }
@@ -68,7 +53,7 @@ static const uint8_t *zset_element_score(struct bytes key, struct bytes value)
 static uint64_t index_checksum_delta(const struct effect_validator *k, struct bytes key,
                                      struct bytes value)
 {
-    const uint64_t score = hash64_seed((struct bytes){zset_element_score(key, value), SCORE_BYTES},
+    const uint64_t score = hash64_seed((struct bytes){encoded_score(key, value), SCORE_BYTES},
                                        k->seed);
     const uint64_t hash = hash64_seed(tree_key_member(key), score);
 
@@ -84,15 +69,15 @@ static bool check_zset_batch(struct effect_validator *k, const struct effect *ba
     struct effect element_effect = {0};
     struct tree_element old;
 
-    if (k->c.tree.count > 0 && !k->c.has_name_index) return false;
+    if (k->current.c.tree.count > 0 && !k->current.c.has_name_index) return false;
     for (; batch_next_put(batch, &in, &element_effect); previous = element_effect.field) {
         if (!is_in_tree_part(element_effect.field, PART_SCORES) &&
             !is_in_tree_part(element_effect.field, PART_FIELDS))
             return false;
         if (bytes_compare(previous, element_effect.field) >= 0 ||
             tree_key_member(element_effect.field).len > ELEMENT_VALUE_MAX ||
-            !score_is_valid(zset_element_score(element_effect.field, element_effect.value)) ||
-            tree_find(&k->c.tree, element_effect.field, &old))
+            !score_is_valid(encoded_score(element_effect.field, element_effect.value)) ||
+            tree_find(&k->current.c.tree, element_effect.field, &old))
             return false;
         k->index_checksum += index_checksum_delta(k, element_effect.field, element_effect.value);
     }
@@ -104,17 +89,18 @@ static bool check_put_batch(struct effect_validator *k, const struct effect *bat
     struct cursor in = cursor_of(batch->value);
     struct effect element_effect = {0};
 
-    if (k->type == ITEM_CHUNKED_STRING) return false;
-    if (k->type == ITEM_ZSET) return check_zset_batch(k, batch);
+    if (k->current.type == ITEM_CHUNKED_STRING) return false;
+    if (k->current.type == ITEM_ZSET) return check_zset_batch(k, batch);
     while (batch_next_put(batch, &in, &element_effect))
-        if (!data_type_of(k->type)->tree.accepts_effect(&k->c, &element_effect)) return false;
+        if (!data_type_of(k->current.type)->tree.accepts_effect(&k->current.c, &element_effect))
+            return false;
     return true;
 }
 
 /* A sorted set without the index by name is always consistent. */
 static bool has_two_indexes(const struct effect_validator *k)
 {
-    return k->type == ITEM_ZSET && k->c.has_name_index;
+    return k->current.type == ITEM_ZSET && k->current.c.has_name_index;
 }
 
 static bool check_removal_by_bitmap(struct effect_validator *k, const struct effect *e)
@@ -125,7 +111,7 @@ static bool check_removal_by_bitmap(struct effect_validator *k, const struct eff
 
     if (first > INT64_MAX || e->value.len == 0) return false;
     if (!has_two_indexes(k)) return true;
-    tree_seek_rank(&w, &k->c.tree, first);
+    tree_seek_rank(&w, &k->current.c.tree, first);
     for (uint64_t bit = 0; bit / 8 < e->value.len && tree_next(&w, &element); bit++)
         if ((e->value.at[bit / 8] >> bit % 8 & 1) != 0)
             k->index_checksum -= index_checksum_delta(k, element.key, element.value);
@@ -140,7 +126,7 @@ static bool check_removal_by_names(struct effect_validator *k, const struct effe
 
     for (struct cursor in = cursor_of(e->value); get_blob(&in, &key); previous = key) {
         if (bytes_compare(previous, key) >= 0) return false;
-        if (has_two_indexes(k) && tree_find(&k->c.tree, key, &element))
+        if (has_two_indexes(k) && tree_find(&k->current.c.tree, key, &element))
             k->index_checksum -= index_checksum_delta(k, key, element.value);
     }
     return true;
@@ -154,7 +140,7 @@ static bool check_removal_by_range(struct effect_validator *k, const struct effe
 
     if (!is_valid_range_removal(k, &cut)) return false;
     if (!has_two_indexes(k)) return true;
-    tree_seek(&w, &k->c.tree, cut.field);
+    tree_seek(&w, &k->current.c.tree, cut.field);
     while (tree_next(&w, &element) && bytes_compare(element.key, cut.value) < 0)
         k->index_checksum -= index_checksum_delta(k, element.key, element.value);
     tree_iter_close(&w);
@@ -163,7 +149,7 @@ static bool check_removal_by_range(struct effect_validator *k, const struct effe
 
 static bool check_removal_batch(struct effect_validator *k, const struct effect *e)
 {
-    if (!type_has_flag(k->type, TYPE_REMOVES_BATCHES)) return false;
+    if (!type_has_flag(k->current.type, TYPE_REMOVES_BATCHES)) return false;
     switch (e->field.at[0]) {
     case PART_BITMAP: return check_removal_by_bitmap(k, e);
     case PART_KEY_LIST: return check_removal_by_names(k, e);
@@ -179,8 +165,9 @@ static bool check_collection_effect(struct effect_validator *k, const struct eff
     if (effect_is_batch(e))
         return e->kind == EFFECT_PUT ? check_put_batch(k, e) : check_removal_batch(k, e);
     if (k->index_checksum != 0) return false;
-    return e->kind == EFFECT_REMOVE_RANGE ? is_valid_range_removal(k, e)
-                                          : data_type_of(k->type)->tree.accepts_effect(&k->c, e);
+    return e->kind == EFFECT_REMOVE_RANGE
+               ? is_valid_range_removal(k, e)
+               : data_type_of(k->current.type)->tree.accepts_effect(&k->current.c, e);
 }
 
 /* Returns whether `e` is a conflicting removal that can be skipped, because it names an element of
@@ -188,7 +175,7 @@ static bool check_collection_effect(struct effect_validator *k, const struct eff
 static bool removes_from_other_type(const struct effect_validator *k, const struct effect *e)
 {
     return k->m->resolves_conflicts && e->kind == EFFECT_REMOVE && !effect_is_batch(e) &&
-           (data_type_of(k->type)->tree.parts & PART_BIT(e->field.at[0])) == 0;
+           (data_type_of(k->current.type)->tree.parts & PART_BIT(e->field.at[0])) == 0;
 }
 
 static enum error_code emit_element_effect(struct effect_validator *k, const struct effect *e)
@@ -204,9 +191,9 @@ static enum error_code emit_element_effect(struct effect_validator *k, const str
     if (creates) item = (struct item){.type = e->type};
     if (!item_is_tree_type(item.type) || (e->kind == EFFECT_PUT && e->type != item.type))
         return ERROR_EFFECTS_CONFLICT;
-    open_collection(k, &item);
+    collection_reader_open(&k->current, k->view, &item, eval_scratch_allocator(k->m->call));
     const bool is_valid = check_collection_effect(k, e);
-    collection_close(&k->c);
+    collection_close(&k->current.c);
     if (!is_valid) return removes_from_other_type(k, e) ? ERROR_NONE : ERROR_EFFECTS_INVALID;
     k->view->emit(k->view->ctx, e);
     k->in_run = true;
@@ -223,9 +210,10 @@ static bool finish_collection_run(struct effect_validator *k)
     if (!k->in_run) return true;
     k->in_run = false;
     if (k->index_checksum != 0 || !k->view->find(k->view->ctx, k->run_key, &item)) return false;
-    open_collection(k, &item);
-    const bool is_usable = type_has_flag(item.type, TYPE_MAY_BE_EMPTY) || k->c.tree.count > 0;
-    collection_close(&k->c);
+    collection_reader_open(&k->current, k->view, &item, eval_scratch_allocator(k->m->call));
+    const bool is_usable = type_has_flag(item.type, TYPE_MAY_BE_EMPTY) ||
+                           k->current.c.tree.count > 0;
+    collection_close(&k->current.c);
     if (!is_usable && k->m->resolves_conflicts) eval_delete_key(k->m->call, k->run_key, item.type);
     return is_usable || k->m->resolves_conflicts;
 }
@@ -323,7 +311,6 @@ enum error_code mirror_effects_emit(struct mirror_effects *m, struct bytes effec
     enum effect_result result;
     struct effect e;
 
-    k.pages = (struct tree_pages){.find = find_page, .ctx = &k};
     while ((result = effect_decode(&in, &e)) == EFFECT_OK) {
         enum error_code error = check_and_emit_effect(&k, &e);
         if (error == ERROR_EFFECTS_CONFLICT && m->resolves_conflicts)

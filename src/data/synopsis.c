@@ -70,11 +70,10 @@ static uint32_t count_top_level_items(const struct synopsis *s, uint32_t from)
     return n;
 }
 
-/* Returns the node index at which the last `k` top-level items start, counting items from
- * node `from`. */
-static uint32_t index_of_last_items(const struct synopsis *s, uint32_t from, uint32_t k)
+/* Returns the node index of the last top-level item, counting items from node `from`. */
+static uint32_t index_of_last_item(const struct synopsis *s, uint32_t from)
 {
-    for (uint32_t skip = count_top_level_items(s, from) - k; skip > 0; skip--)
+    while (from + s->nodes[from].size < s->n)
         from += s->nodes[from].size;
     return from;
 }
@@ -179,7 +178,7 @@ static void parse_ellipsis(struct synopsis_parser *r)
         return;
     }
     check(f->alternative < r->s->n);
-    r->s->nodes[index_of_last_items(r->s, f->alternative, 1)].multiple = true;
+    r->s->nodes[index_of_last_item(r->s, f->alternative)].multiple = true;
 }
 
 void synopsis_parse(struct synopsis *s, const char *text)
@@ -243,11 +242,8 @@ static const char *argument_type_name(const struct synopsis_node *node)
     if (node->kind == SYNOPSIS_TOKEN) return "pure-token";
     if (node->kind == SYNOPSIS_ONEOF) return "oneof";
     if (node->kind == SYNOPSIS_BLOCK) return "block";
-    for (size_t i = 0; i < sizeof arg_types / sizeof *arg_types; i++) {
-        const size_t len = strlen(arg_types[i].name);
-        if (node->name.len >= len && memcmp(node->name.at, arg_types[i].name, len) == 0)
-            return arg_types[i].type;
-    }
+    for (size_t i = 0; i < sizeof arg_types / sizeof *arg_types; i++)
+        if (bytes_start_with(node->name, arg_types[i].name)) return arg_types[i].type;
     return "string";
 }
 
@@ -280,12 +276,8 @@ static void reply_argument_node(struct reply *r, const struct synopsis_node *nod
     reply_map(r, 2u + key + (node->token.len > 0) + has_flags + (node->n_children > 0));
     reply_bulk_str(r, "name");
     reply_argument_name(r, node);
-    reply_bulk_str(r, "type");
-    reply_bulk_str(r, type);
-    if (key) {
-        reply_bulk_str(r, "key_spec_index");
-        reply_int(r, second);
-    }
+    reply_map_field_str(r, "type", type);
+    if (key) reply_map_field_int(r, "key_spec_index", second);
     if (node->token.len > 0) {
         reply_bulk_str(r, "token");
         reply_bulk(r, node->token);

@@ -5,7 +5,6 @@
 #include <math.h>
 #include <stdarg.h>
 #include <stdio.h>
-#include <stdlib.h>
 #include <string.h>
 
 #include "base/check.h"
@@ -128,9 +127,8 @@ void reply_bulk_str(struct reply *r, const char *v)
 void reply_bulk_int(struct reply *r, int64_t v)
 {
     char text[I64_TEXT_MAX];
-    const size_t len = format_i64(text, v);
 
-    reply_bulk(r, (struct bytes){(const uint8_t *)text, len});
+    reply_bulk(r, format_i64_as_bytes(text, v));
 }
 
 void reply_map_field_str(struct reply *r, const char *name, const char *v)

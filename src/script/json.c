@@ -9,7 +9,6 @@
 #include <stdio.h>
 #include <string.h>
 
-#include "base/bytes.h"
 #include "script/sandbox.h"
 #include "script/string_builder.h"
 

@@ -158,8 +158,7 @@ static void write_root(struct tree_change *c)
         const uint64_t number = page_child_number(&root, 0);
         const struct bytes content = t->pages->find(t->pages->ctx, number);
         if (root.level > 1 && content.len > TREE_ROOT_MAX) break;
-        c->page.len = 0;
-        buf_put(&c->page, content.at, content.len);
+        buf_set(&c->page, content);
         t->pages->drop(t->pages->ctx, number);
         root = page_open(buf_bytes(&c->page));
     }
@@ -268,8 +267,7 @@ void change_finish(struct tree_change *c)
     if (d > 0) update_ancestor_counts(c, d);
     /* The root's only child may now be small enough to become the root. */
     if (d > 0 && step->page.n == 1) {
-        c->page.len = 0;
-        buf_put(&c->page, c->t->root.at, c->t->root.len);
+        buf_set(&c->page, c->t->root);
     }
     if (d == 0 || step->page.n == 1) write_root(c);
     c->t->count += (uint64_t)c->count_delta;

@@ -10,10 +10,9 @@
 /* Removes the text up to the next separator, and the separator. Returns that text. */
 static struct bytes pop_item(struct bytes *rest, char separator)
 {
-    const uint8_t *end = rest->len > 0 ? memchr(rest->at, separator, rest->len) : NULL;
-    const struct bytes item = {rest->at, end != NULL ? (size_t)(end - rest->at) : rest->len};
+    struct bytes item = *rest;
 
-    *rest = end != NULL ? (struct bytes){end + 1, rest->len - item.len - 1} : BYTES_OF("");
+    if (!bytes_pop_until(rest, separator, &item)) *rest = BYTES_OF("");
     return item;
 }
 
@@ -55,7 +54,7 @@ void completeness_except(struct completeness *c, struct bytes server, int64_t ti
         memcpy(c->servers, COMPLETENESS_ANY_SERVER, sizeof COMPLETENESS_ANY_SERVER);
     else
         snprintf(c->servers + len, sizeof c->servers - len, "%s%.*s", len > 0 ? "," : "",
-                 (int)server.len, (const char *)server.at);
+                 BYTES_ARGS(server));
 }
 
 void completeness_merge(struct completeness *c, const struct completeness *other)

@@ -10,6 +10,32 @@
 
 /* ---- Arguments ---- */
 
+/* The arguments of LMPOP and ZMPOP. */
+struct mpop_args {
+    uint32_t n_keys;
+    bool from_low_end; /* True for LEFT or MIN, false for RIGHT or MAX. */
+    uint64_t count;
+};
+
+static enum error_code parse_mpop_args(const struct bytes *args, uint32_t n_args,
+                                       enum item_type type, struct mpop_args *out)
+{
+    int64_t keys, count = 1;
+
+    if (!parse_i64(args[1], &keys) || keys < 1) return ERROR_NUMKEYS_ZERO;
+    if (keys >= (int64_t)n_args - 2) return ERROR_SYNTAX;
+    uint32_t at = 2 + (uint32_t)keys;
+    const bool from_low_end = bytes_equal_nocase(args[at], type == ITEM_LIST ? "left" : "min");
+    if (!from_low_end && !bytes_equal_nocase(args[at], type == ITEM_LIST ? "right" : "max"))
+        return ERROR_SYNTAX;
+    if (at + 2 < n_args && bytes_equal_nocase(args[at + 1], "count")) {
+        at += 2;
+        if (!parse_i64(args[at], &count) || count < 1) return ERROR_COUNT_ZERO;
+    }
+    *out = (struct mpop_args){(uint32_t)keys, from_low_end, (uint64_t)count};
+    return at + 1 == n_args ? ERROR_NONE : ERROR_SYNTAX;
+}
+
 static bool is_multi_pop(const struct command *c)
 {
     return c->id == COMMAND_BLMPOP || c->id == COMMAND_BZMPOP;
@@ -41,7 +67,7 @@ static enum error_code parse_blocking_pop(struct blocking_call *b, struct wall_t
     b->is_pop = id != COMMAND_BLMOVE && id != COMMAND_BRPOPLPUSH;
     if (is_multi_pop(b->command)) {
         struct mpop_args m;
-        const enum error_code error = eval_parse_mpop_args(b->args + 1, b->n_args - 1, b->type, &m);
+        const enum error_code error = parse_mpop_args(b->args + 1, b->n_args - 1, b->type, &m);
         if (error != ERROR_NONE) return error;
         b->first_key = 3;
         b->n_keys = m.n_keys;
@@ -178,51 +204,71 @@ static void pop_zset_member(struct elements *e, bool low)
 {
     const uint64_t rank = low ? 0 : elements_count(e) - 1;
     struct tree_iter w;
-    struct tree_element element;
+    const struct tree_element element = elements_at_rank(e, rank, &w);
 
-    tree_seek_rank(&w, &e->c.tree, rank);
-    check(tree_next(&w, &element));
     zset_reply_member_and_score(e, e->call->reply, &element);
     tree_iter_close(&w);
     elements_remove_range(e, rank, rank + 1);
 }
 
-static void pop_list_element(struct elements *e, bool left)
+/* Opens the first non-empty collection among the `n` keys from argument `first` on. Returns false
+ * after replying with null or an error. */
+static bool open_first_nonempty(struct elements *e, const struct command_call *call,
+                                enum item_type type, uint32_t first, uint32_t n)
 {
-    struct buf value = eval_scratch_buf(e->call);
-
-    list_pop_one(e, left, &value);
-    reply_bulk(e->call->reply, buf_bytes(&value));
-    buf_free(&value);
-}
-
-/* Implements BLPOP, BRPOP, BZPOPMIN and BZPOPMAX: pops from the first non-empty key. */
-static void pop_first_nonempty(const struct command_call *call, const struct blocking_call *b)
-{
-    for (uint32_t i = b->first_key; i < b->first_key + b->n_keys; i++) {
-        struct elements e;
-        if (!elements_open(&e, call, call->args[i], b->type)) return;
-        const bool any = elements_count(&e) > 0;
-        if (any) {
-            reply_array(call->reply, b->type == ITEM_ZSET ? 3 : 2);
-            reply_bulk(call->reply, call->args[i]);
-            (b->type == ITEM_ZSET ? pop_zset_member : pop_list_element)(&e, b->is_low_end);
-        }
-        elements_close(&e);
-        if (any) return;
+    for (uint32_t i = first; i < first + n; i++) {
+        if (!elements_open(e, call, call->args[i], type)) return false;
+        if (elements_count(e) > 0) return true;
+        elements_close(e);
     }
     reply_null_array(call->reply);
+    return false;
+}
+
+/* Implements BLPOP, BRPOP, BZPOPMIN and BZPOPMAX. */
+static void pop_first_nonempty(const struct command_call *call, const struct blocking_call *b)
+{
+    struct elements e;
+
+    if (!open_first_nonempty(&e, call, b->type, b->first_key, b->n_keys)) return;
+    reply_array(call->reply, b->type == ITEM_ZSET ? 3 : 2);
+    reply_bulk(call->reply, e.key);
+    if (b->type == ITEM_ZSET)
+        pop_zset_member(&e, b->is_low_end);
+    else
+        list_pop_one(&e, b->is_low_end, NULL);
+    elements_close(&e);
+}
+
+/* Implements LMPOP and ZMPOP. */
+void eval_mpop(const struct command_call *call)
+{
+    const enum item_type type = call->command->id == COMMAND_LMPOP ? ITEM_LIST : ITEM_ZSET;
+    struct buf *out = call->reply->out;
+    const size_t start = out->len;
+    struct mpop_args m = {0};
+    struct elements e;
+
+    if (!eval_require_ok(call, parse_mpop_args(call->args, call->n_args, type, &m))) return;
+    if (!open_first_nonempty(&e, call, type, 2, m.n_keys)) return;
+    reply_array(call->reply, 2);
+    reply_bulk(call->reply, e.key);
+    const size_t at = out->len;
+
+    /* An error must be the whole reply, so it replaces the array header and the key. */
+    if (type == ITEM_LIST ? !list_pop_and_reply(&e, m.from_low_end, m.count)
+                          : !zset_pop_and_reply(&e, !m.from_low_end, m.count, true)) {
+        memmove(out->at + start, out->at + at, out->len - at);
+        out->len -= at - start;
+    }
+    elements_close(&e);
 }
 
 void eval_blocking(const struct command_call *call)
 {
     struct blocking_call b = {.command = call->command, .args = call->args, .n_args = call->n_args};
-    const enum error_code error = parse_blocking_pop(&b, call->now);
 
-    if (error != ERROR_NONE) {
-        eval_reply_error(call, error);
-        return;
-    }
+    if (!eval_require_ok(call, parse_blocking_pop(&b, call->now))) return;
     switch ((int)call->command->id) {
     case COMMAND_BLMOVE: eval_as_nonblocking(call, COMMAND_LMOVE, 0, call->n_args - 1); return;
     case COMMAND_BRPOPLPUSH:

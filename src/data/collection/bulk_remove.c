@@ -92,25 +92,14 @@ enum error_code bulk_check_removal(const struct elements *e, uint64_t n, uint64_
 static uint64_t append_marked_keys(const struct elements *e, const struct rank_bitmap *m,
                                    uint64_t *offset, uint64_t removed, struct buf *out)
 {
-    enum { STEPS_PER_SEEK = 16 };
-    const uint64_t end = *offset + elements_per_effect(e);
-    uint64_t at = *offset, n = 0;
+    const uint64_t end = *offset + elements_per_effect(e), base = m->first_rank - removed;
+    uint64_t next_rank = base + *offset, n = 0;
     struct tree_iter w;
-    struct tree_element element;
 
-    tree_seek_rank(&w, &e->c.tree, m->first_rank + at - removed);
+    tree_seek_rank(&w, &e->c.tree, next_rank);
     for (; out->len < bytes_per_effect(e) && rank_bitmap_next(m, offset) && *offset < end;
-         ++*offset, n++) {
-        if (*offset - at > STEPS_PER_SEEK || e->c.tree.has_long_keys) {
-            tree_iter_close(&w);
-            at = *offset;
-            tree_seek_rank(&w, &e->c.tree, m->first_rank + at - removed);
-        }
-        do {
-            check(tree_next(&w, &element));
-        } while (at++ < *offset);
-        buf_put_blob(out, element.key);
-    }
+         ++*offset, n++)
+        buf_put_blob(out, elements_advance_to_rank(e, &w, &next_rank, base + *offset).key);
     tree_iter_close(&w);
     return n;
 }
@@ -159,7 +148,6 @@ static void emit_cut_by_bitmap(struct elements *e, const struct rank_bitmap *m)
 void bulk_remove_marked(struct elements *e, const struct rank_bitmap *m)
 {
     struct tree_iter w;
-    struct tree_element element;
 
     count_bulk_removal(e, m->n);
     if (can_batch_removal(e, m->n)) {
@@ -167,10 +155,9 @@ void bulk_remove_marked(struct elements *e, const struct rank_bitmap *m)
         return;
     }
     for (uint64_t offset = 0, removed = 0; rank_bitmap_next(m, &offset); offset++, removed++) {
-        tree_seek_rank(&w, &e->c.tree, m->first_rank + offset - removed);
-        check(tree_next(&w, &element));
-        emit_and_reload(
-            e, &(struct effect){.kind = EFFECT_REMOVE, .key = e->key, .field = element.key});
+        const struct bytes key = elements_at_rank(e, m->first_rank + offset - removed, &w).key;
+
+        emit_and_reload(e, &(struct effect){.kind = EFFECT_REMOVE, .key = e->key, .field = key});
         tree_iter_close(&w);
     }
 }

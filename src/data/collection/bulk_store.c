@@ -330,15 +330,9 @@ static void reply_dump_payload(const struct result_set *g, enum item_type type)
 
 void bulk_store_and_reply(const struct result_set *g, struct bytes key, enum item_type type)
 {
-    if (g->call->dumps_result && g->error == ERROR_NONE) {
+    if (g->call->dumps_result && g->error == ERROR_NONE)
         reply_dump_payload(g, type);
-        return;
-    }
-    const enum error_code error = bulk_store(g, key, type);
-
-    if (error != ERROR_NONE)
-        eval_reply_error(g->call, error);
-    else
+    else if (eval_require_ok(g->call, bulk_store(g, key, type)))
         reply_int(g->call->reply, (int64_t)g->n);
 }
 
@@ -393,5 +387,5 @@ bool bulk_copy_collection(const struct command_call *call, struct bytes from, st
     if (!data_type_of(type)->tree.copy(&g, from, type)) return false;
     const enum error_code error = bulk_store(&g, to, type);
     buf_free(&g.encoded);
-    return error == ERROR_NONE || eval_fail(call, error);
+    return eval_require_ok(call, error);
 }

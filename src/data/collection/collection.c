@@ -209,34 +209,24 @@ void tree_key_append_field(struct buf *out, struct bytes name)
     (void)tree_key_field_prefix(buf_extend(out, len), len, name);
 }
 
-/* Maps a double to an integer with the same order. The sign bit is inverted, and for
- * negative numbers all other bits are inverted too. */
-static uint64_t score_to_sortable(double score)
+/* Inverting the sign bit, and for a negative number all other bits too, gives an integer with the
+ * same order. */
+void score_encode(uint8_t out[SCORE_BYTES], double score)
 {
     uint64_t bits;
 
     if (score == 0) score = 0; /* Turn -0 into 0. */
     memcpy(&bits, &score, sizeof bits);
-    return (bits >> 63) != 0 ? ~bits : bits | UINT64_C(1) << 63;
-}
-
-static double sortable_to_score(uint64_t v)
-{
-    const uint64_t bits = (v >> 63) != 0 ? v & ~(UINT64_C(1) << 63) : ~v;
-    double score;
-
-    memcpy(&score, &bits, sizeof score);
-    return score;
-}
-
-void score_encode(uint8_t out[SCORE_BYTES], double score)
-{
-    store_u64be(out, score_to_sortable(score));
+    store_u64be(out, (bits >> 63) != 0 ? ~bits : bits | UINT64_C(1) << 63);
 }
 
 double score_decode(const uint8_t *at)
 {
-    return sortable_to_score(load_u64be(at));
+    const uint64_t v = load_u64be(at), bits = (v >> 63) != 0 ? v & ~(UINT64_C(1) << 63) : ~v;
+    double score;
+
+    memcpy(&score, &bits, sizeof score);
+    return score;
 }
 
 bool score_is_valid(const uint8_t *score)
@@ -249,11 +239,8 @@ bool score_is_valid(const uint8_t *score)
 
 void tree_key_append_score(struct buf *out, double score)
 {
-    uint8_t bytes[SCORE_BYTES];
-
-    score_encode(bytes, score);
     buf_put_u8(out, PART_SCORES);
-    buf_put(out, bytes, sizeof bytes);
+    score_encode(buf_extend(out, SCORE_BYTES), score);
 }
 
 struct bytes tree_key_for_list_position(uint8_t out[LIST_KEY_BYTES], uint64_t number)
@@ -474,12 +461,6 @@ static bool remove_start_of_zset_range(struct collection *c, struct bytes from, 
     return is_complete;
 }
 
-static void remove_zset_range(struct collection *c, struct bytes from, struct bytes to)
-{
-    while (!remove_start_of_zset_range(c, from, to))
-        continue;
-}
-
 void collection_apply(struct collection *c, enum item_type type, const struct effect *e)
 {
     if (UNLIKELY(effect_is_batch(e)))
@@ -512,7 +493,10 @@ void collection_apply_scored(struct collection *c, const struct effect *e)
     switch ((int)e->kind) {
     case EFFECT_PUT: put_zset_member(c, e->field, e->value); break;
     case EFFECT_REMOVE: remove_zset_member(c, e->field); break;
-    case EFFECT_REMOVE_RANGE: remove_zset_range(c, e->field, e->value); break;
+    case EFFECT_REMOVE_RANGE:
+        while (!remove_start_of_zset_range(c, e->field, e->value))
+            continue;
+        break;
     default: check(false);
     }
 }

@@ -10,6 +10,7 @@
 #include "base/text.h"
 #include "data/collection/bulk.h"
 #include "data/collection/hash_order.h"
+#include "data/scan_options.h"
 #include "data/type.h"
 #include "script/cache.h"
 
@@ -153,14 +154,9 @@ bool elements_open(struct elements *e, const struct command_call *call, struct b
     enum error_code error = eval_check_collection_allowed(
         call, type, (call->command->flags & CF_DENYOOM) != 0 ? call->n_args / 4 : 0);
     if (error == ERROR_NONE) error = check_argument_limits(call, key, type);
-    if (UNLIKELY(error != ERROR_NONE)) {
-        eval_reply_error(call, error);
-        return false;
-    }
-    if (eval_lookup_key(call, key, &e->item) && e->item.type != type) {
-        eval_reply_error(call, ERROR_WRONGTYPE);
-        return false;
-    }
+    if (UNLIKELY(error != ERROR_NONE)) return eval_fail(call, error);
+    if (eval_lookup_key(call, key, &e->item) && e->item.type != type)
+        return eval_fail(call, ERROR_WRONGTYPE);
     e->pages = (struct tree_pages){.find = find_page, .ctx = e, .on_next_leaf = charge_leaf};
     if (call->view->peek_page != NULL) e->pages.peek = peek_page;
     if (call->view->search_cache != NULL)
@@ -188,6 +184,24 @@ bool elements_is_expired(const struct elements *e, struct bytes key)
     if (LIKELY(e->n_expired == 0)) return false;
     const int64_t ms = field_ttl_expiry_ms(&e->c, key);
     return ms != 0 && ms < call_now_for_expiry(e->call).ms;
+}
+
+static struct bytes find_reader_page(void *ctx, uint64_t number)
+{
+    const struct collection_reader *r = ctx;
+    const struct view *view = r->view;
+
+    return (view->get_page != NULL ? view->get_page : view->get_string_page)(view->ctx, r->c.id,
+                                                                             number);
+}
+
+void collection_reader_open(struct collection_reader *r, const struct view *view,
+                            const struct item *item, struct mem *mem)
+{
+    r->view = view;
+    r->type = item->type;
+    r->pages = (struct tree_pages){.find = find_reader_page, .ctx = r};
+    collection_open(&r->c, item->value, &r->pages, mem);
 }
 
 /* ---- Changes ---- */
@@ -362,6 +376,45 @@ bool elements_remove(struct elements *e, struct bytes name)
     return true;
 }
 
+void rank_spans_add(struct buf *spans, struct rank_span span)
+{
+    const struct rank_spans known = rank_spans_of(spans);
+
+    if (span.to <= span.from) return;
+    if (known.n > 0 && known.at[known.n - 1].to == span.from)
+        known.at[known.n - 1].to = span.to;
+    else
+        memcpy(buf_extend(spans, sizeof span), &span, sizeof span);
+}
+
+struct rank_span elements_clamp_range(const struct elements *e, int64_t first, int64_t last)
+{
+    const int64_t count = (int64_t)elements_count(e);
+
+    if (first < 0) first += count;
+    if (last < 0) last += count;
+    if (first < 0) first = 0;
+    if (last >= count) last = count - 1;
+    return first <= last ? (struct rank_span){(uint64_t)first, (uint64_t)last + 1}
+                         : (struct rank_span){0, 0};
+}
+
+struct tree_element elements_advance_to_rank(const struct elements *e, struct tree_iter *w,
+                                             uint64_t *next_rank, uint64_t rank)
+{
+    enum { STEPS_PER_SEEK = 16 };
+    struct tree_element element;
+
+    if (rank - *next_rank > STEPS_PER_SEEK || e->c.tree.has_long_keys) {
+        tree_iter_close(w);
+        tree_seek_rank(w, &e->c.tree, *next_rank = rank);
+    }
+    do {
+        check(tree_next(w, &element));
+    } while ((*next_rank)++ < rank);
+    return element;
+}
+
 uint64_t elements_range_log_bytes(const struct elements *e, uint64_t from, uint64_t to)
 {
     struct tree_iter w;
@@ -387,8 +440,7 @@ bool elements_check_removal(struct elements *e, uint64_t n, uint64_t bytes)
         error = ERROR_MANY_LARGE;
     else if (n < elements_count(e))
         error = bulk_check_limits(e->call, e->key, size);
-    if (error == ERROR_NONE) return true;
-    eval_reply_error(e->call, error);
+    if (eval_require_ok(e->call, error)) return true;
     elements_close(e);
     return false;
 }
@@ -399,8 +451,7 @@ bool elements_check_pop(const struct elements *e, uint64_t n)
     const struct bulk_size size = {.n_effects = n, .bytes = n * WRITE_BYTES, .only_removes = true};
 
     if (LIKELY(!e->call->is_multi_master)) return true;
-    const enum error_code error = bulk_check_limits(e->call, e->key, size);
-    return error == ERROR_NONE || eval_fail(e->call, error);
+    return eval_require_ok(e->call, bulk_check_limits(e->call, e->key, size));
 }
 
 void elements_remove_range(struct elements *e, uint64_t from, uint64_t to)
@@ -411,8 +462,13 @@ void elements_remove_range(struct elements *e, uint64_t from, uint64_t to)
         bulk_remove_range(e, from, to);
 }
 
-void elements_remove_args(const struct command_call *call, enum item_type type)
+/* Implements HDEL, SREM and ZREM. */
+void eval_remove_names(const struct command_call *call)
 {
+    const enum command_id id = call->command->id;
+    const enum item_type type = id == COMMAND_HDEL   ? ITEM_HASH
+                                : id == COMMAND_SREM ? ITEM_SET
+                                                     : ITEM_ZSET;
     struct elements e;
     int64_t n_removed = 0;
 
@@ -425,8 +481,14 @@ void elements_remove_args(const struct command_call *call, enum item_type type)
     reply_int(call->reply, n_removed);
 }
 
-void elements_reply_count(const struct command_call *call, enum item_type type)
+/* Implements HLEN, SCARD, ZCARD and LLEN. */
+void eval_collection_len(const struct command_call *call)
 {
+    const enum command_id id = call->command->id;
+    const enum item_type type = id == COMMAND_HLEN    ? ITEM_HASH
+                                : id == COMMAND_SCARD ? ITEM_SET
+                                : id == COMMAND_ZCARD ? ITEM_ZSET
+                                                      : ITEM_LIST;
     struct elements e;
 
     if (!elements_open(&e, call, call->args[1], type)) return;
@@ -448,6 +510,18 @@ void elements_read_value(const struct elements *e, const struct tree_element *el
         view->read_page(view->ctx, e->c.id, element->external_page, out);
 }
 
+void elements_load_value(void *e, const struct tree_element *element, struct buf *out)
+{
+    elements_read_value(e, element, out);
+}
+
+void elements_reply_name(struct elements *e, struct reply *reply,
+                         const struct tree_element *element)
+{
+    (void)e;
+    reply_bulk(reply, tree_key_member(element->key));
+}
+
 void elements_reply_value(const struct elements *e, struct reply *reply,
                           const struct tree_element *element)
 {
@@ -463,52 +537,13 @@ bool elements_check_reply_space(const struct elements *e, size_t start, uint64_t
     eval_count_element(e->call);
     if (LIKELY(error == ERROR_NONE)) return true;
     e->call->reply->out->len = start;
-    eval_reply_error(e->call, error);
-    return false;
+    return eval_fail(e->call, error);
 }
 
 /* ---- Scans ---- */
 
 /* A batch of a collection with long names ends early once it has visited SCAN_NAME_BYTES. */
-enum { SCAN_COUNT_DEFAULT = 10, SCAN_NAME_BYTES = 4 << 20 };
-
-struct scan_options {
-    uint64_t count;
-    struct bytes pattern;
-    bool has_pattern, names_only;
-};
-
-static bool parse_scan_options(const struct command_call *call, struct scan_options *o)
-{
-    for (uint32_t i = 3; i < call->n_args; i++) {
-        const bool has_value = i + 1 < call->n_args;
-        enum error_code error = ERROR_NONE;
-        int64_t count;
-
-        if (has_value && bytes_equal_nocase(call->args[i], "match")) {
-            o->pattern = call->args[++i];
-            o->has_pattern = !bytes_equal(o->pattern, BYTES_OF("*"));
-        } else if (has_value && bytes_equal_nocase(call->args[i], "count")) {
-            if (!eval_parse_int_arg(call, ++i, &count)) return false;
-            if (count < 1) error = ERROR_SYNTAX;
-            o->count = (uint64_t)count;
-        } else if (bytes_equal_nocase(call->args[i], "novalues")) {
-            if (call->command->id != COMMAND_HSCAN) error = ERROR_NOVALUES;
-            o->names_only = true;
-        } else if (bytes_equal_nocase(call->args[i], "noscores")) {
-            if (call->command->id != COMMAND_ZSCAN) error = ERROR_NOSCORES;
-            o->names_only = true;
-        } else {
-            error = ERROR_SYNTAX;
-        }
-        if (error != ERROR_NONE) {
-            eval_reply_error(call, error);
-            return false;
-        }
-    }
-    if (o->count > call->scan_keys_max) o->count = call->scan_keys_max;
-    return true;
-}
+enum { SCAN_NAME_BYTES = 4 << 20 };
 
 /* Starts the iteration for HSCAN, SSCAN or ZSCAN at `cursor`, which is the hash of a
  * field name or member. Returns whether this call must return all elements, which is the
@@ -535,11 +570,14 @@ static void reply_scan_batch(struct elements *e, int64_t cursor, element_reply_f
     struct buf found_buf = eval_scratch_buf(call);
     struct reply found = {&found_buf, call->reply->version};
     uint64_t n_scanned = 0, n_found = 0, next = 0, name_bytes = 0;
-    struct scan_options o = {.count = SCAN_COUNT_DEFAULT};
+    struct scan_options o = {0};
     struct ordered_walk w;
     struct tree_element element;
 
-    if (e->item.type != ITEM_NONE && !parse_scan_options(call, &o)) return;
+    if (e->item.type != ITEM_NONE &&
+        !eval_require_ok(call, scan_options_parse(call->command->id, call->args, call->n_args, &o)))
+        return;
+    if (o.count > call->scan_keys_max) o.count = call->scan_keys_max;
     const bool returns_all = begin_scan(e, cursor, &w);
     struct glob glob = glob_compile(found_buf.mem, o.pattern);
     bool more;

@@ -78,6 +78,17 @@ void elements_emit_unopened(const struct command_call *call, const struct effect
  * new collection. */
 uint8_t elements_creation_flags(const struct command_call *call, enum item_type type);
 
+/* A collection that is only read, without a command's checks and charges. */
+struct collection_reader {
+    const struct view *view;
+    enum item_type type;
+    struct tree_pages pages;
+    struct collection c;
+};
+/* Opens the collection or chunked string in `item`. The caller closes r->c. */
+void collection_reader_open(struct collection_reader *r, const struct view *view,
+                            const struct item *item, struct mem *mem);
+
 /* ---- Access by name, for hashes, sets and sorted sets ---- */
 /* Finds a hash field or set member, and returns whether it exists. */
 bool elements_find(struct elements *e, struct bytes name, struct tree_element *out);
@@ -115,12 +126,43 @@ bool elements_check_fields_args(const struct command_call *call, uint32_t at,
  * directly must skip such fields. */
 bool elements_is_expired(const struct elements *e, struct bytes key);
 
-/* Implements HDEL, SREM and ZREM. */
-void elements_remove_args(const struct command_call *call, enum item_type type);
-/* Implements HLEN, SCARD, ZCARD and LLEN. */
-void elements_reply_count(const struct command_call *call, enum item_type type);
-
 /* ---- Access by tree key or rank ---- */
+struct rank_span { /* A range of ranks; `to` is exclusive. */
+    uint64_t from, to;
+};
+
+struct rank_spans { /* An array of rank ranges (spans) in ascending order. */
+    struct rank_span *at;
+    size_t n;
+};
+
+/* Returns the spans that rank_spans_add() has appended to `array`. */
+static inline struct rank_spans rank_spans_of(const struct buf *array)
+{
+    return (struct rank_spans){(struct rank_span *)(void *)array->at,
+                               array->len / sizeof(struct rank_span)};
+}
+/* Appends a range of ranks to `spans`, an ascending array of struct rank_span. An empty range
+ * is dropped, and adjacent ranges are merged. */
+void rank_spans_add(struct buf *spans, struct rank_span span);
+/* Converts a client's inclusive range of indexes to ranks, and clamps the range as Redis does.
+ * Negative indexes count from the end. An empty range becomes [0, 0). */
+struct rank_span elements_clamp_range(const struct elements *e, int64_t first, int64_t last);
+/* Starts the iterator `w` and returns the element at `rank`, which must exist. The element is valid
+ * until the caller closes `w`. */
+static inline struct tree_element elements_at_rank(const struct elements *e, uint64_t rank,
+                                                   struct tree_iter *w)
+{
+    struct tree_element element;
+
+    tree_seek_rank(w, &e->c.tree, rank);
+    check(tree_next(w, &element));
+    return element;
+}
+/* Returns the element at `rank`, for a caller that visits ascending ranks. `*next_rank` is the
+ * position of the open iterator `w`, which steps to a near rank and seeks a distant rank. */
+struct tree_element elements_advance_to_rank(const struct elements *e, struct tree_iter *w,
+                                             uint64_t *next_rank, uint64_t rank);
 /* Sets the element whose key in the collection's tree (not a Redis key) is `key`, and
  * creates the collection if needed. */
 void elements_put_tree_key(struct elements *e, struct bytes key, struct bytes value);
@@ -149,6 +191,8 @@ void elements_reply_value(const struct elements *e, struct reply *reply,
 void elements_read_value(const struct elements *e, const struct tree_element *element,
                          struct buf *out);
 
+/* Works like elements_read_value() as an element_load_fn (type.h), whose context is `e`. */
+void elements_load_value(void *e, const struct tree_element *element, struct buf *out);
 /* Returns whether the reply may grow by `bytes`. If not, replaces the reply from offset
  * `start` with an error. */
 bool elements_check_reply_space(const struct elements *e, size_t start, uint64_t bytes);
@@ -156,6 +200,8 @@ bool elements_check_reply_space(const struct elements *e, size_t start, uint64_t
 /* Writes an element to a reply, for example as a name and a value. */
 typedef void element_reply_fn(struct elements *e, struct reply *reply,
                               const struct tree_element *element);
+/* Writes only the field name or member. */
+element_reply_fn elements_reply_name;
 /* Implements HSCAN, SSCAN and ZSCAN. The callback `reply_element` writes one element to the reply,
  * and `values_per_element` is the number of reply values that the callback writes per element. */
 void elements_scan(const struct command_call *call, enum item_type type,

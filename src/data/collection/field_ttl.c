@@ -5,6 +5,7 @@
 
 #include "base/check.h"
 #include "base/text.h"
+#include "data/collection/elements.h"
 #include "data/collection/hash_order.h"
 
 static const uint8_t expiry_part[] = {PART_EXPIRY};
@@ -93,18 +94,6 @@ int64_t hash_final_expiry_ms(struct bytes value, int64_t expires_at_ms)
 
 /* ---- Effects ---- */
 
-struct page_source {
-    const struct view *view;
-    struct collection c;
-};
-
-static struct bytes find_page(void *ctx, uint64_t number)
-{
-    const struct page_source *source = ctx;
-
-    return source->view->get_page(source->view->ctx, source->c.id, number);
-}
-
 /* Visits the fields that one range removal deletes, in the index by expiry time. */
 struct expired_walk {
     struct tree_iter iter;
@@ -142,14 +131,13 @@ static bool expired_walk_next(struct expired_walk *w, struct bytes *key)
 static void append_expired_names(const struct view *view, struct bytes key, struct bytes to,
                                  struct buf *out)
 {
-    struct page_source source = {.view = view};
-    const struct tree_pages pages = {.find = find_page, .ctx = &source};
+    struct collection_reader source;
     struct expired_walk w;
     struct bytes found;
     struct item hash;
 
     if (!view->find(view->ctx, key, &hash)) return;
-    collection_open(&source.c, hash.value, &pages, out->mem);
+    collection_reader_open(&source, view, &hash, out->mem);
     for (expired_walk_begin(&w, &source.c, to); expired_walk_next(&w, &found);)
         buf_put_blob(out,
                      (struct bytes){found.at + EXPIRY_NAME_OFFSET, found.len - EXPIRY_NAME_OFFSET});

@@ -162,7 +162,7 @@ static bool check_option_conflicts(const struct geo_search *s)
     }
     if (!s->is_radius && !(from && (s->has_option[BYRADIUS] || s->has_option[BYBOX]))) {
         reply_errorf(call->reply, error_by_code(from ? ERROR_GEO_BY : ERROR_GEO_FROM)->text,
-                     (int)call->args[0].len, (const char *)call->args[0].at);
+                     BYTES_ARGS(call->args[0]));
         return false;
     }
     return !s->has_option[ANY] || s->has_option[COUNT] || eval_fail(call, ERROR_GEO_ANY);

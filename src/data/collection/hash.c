@@ -2,7 +2,6 @@
 /* Implements the hash commands, except those on field TTLs (hash_expire.c, hash_ex.c). */
 #include <math.h>
 
-#include "base/check.h"
 #include "base/text.h"
 #include "data/collection/elements.h"
 #include "data/collection/hash_order.h"
@@ -113,11 +112,6 @@ void eval_hgetall(const struct command_call *call)
     elements_close(&e);
 }
 
-void eval_hlen(const struct command_call *call)
-{
-    elements_reply_count(call, ITEM_HASH);
-}
-
 /* Implements HEXISTS and HSTRLEN. */
 void eval_hexists(const struct command_call *call)
 {
@@ -129,11 +123,6 @@ void eval_hexists(const struct command_call *call)
     const uint64_t len = found ? element.value.len : 0;
     elements_close(&e);
     reply_int(call->reply, call->command->id == COMMAND_HSTRLEN ? (int64_t)len : found);
-}
-
-void eval_hdel(const struct command_call *call)
-{
-    elements_remove_args(call, ITEM_HASH);
 }
 
 /* ---- Counters ---- */
@@ -159,9 +148,7 @@ void eval_hincrby(const struct command_call *call)
         eval_reply_error(call, ERROR_OVERFLOW);
     } else {
         e.is_last_change = e.c.ttls.count == 0;
-        elements_put_increment(&e, call->args[2],
-                               (struct bytes){(const uint8_t *)text, format_i64(text, v)}, delta,
-                               0);
+        elements_put_increment(&e, call->args[2], format_i64_as_bytes(text, v), delta, 0);
         reply_int(call->reply, v);
     }
     elements_close(&e);

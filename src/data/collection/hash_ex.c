@@ -203,11 +203,7 @@ void eval_hsetex(const struct command_call *call)
     struct hash_ex_options o;
 
     if (!parse_and_check_options(call, &o)) return;
-    const enum error_code error = elements_check_lengths(call, ITEM_HASH, o.first, o.end);
-    if (error != ERROR_NONE) {
-        eval_reply_error(call, error);
-        return;
-    }
+    if (!eval_require_ok(call, elements_check_lengths(call, ITEM_HASH, o.first, o.end))) return;
     if (!elements_open(&e, call, call->args[1], ITEM_HASH)) return;
     const bool sets = meets_fnx_fxx_condition(&e, &o);
     for (uint32_t i = o.first; sets && i < o.end; i += 2)

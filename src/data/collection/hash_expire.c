@@ -1,7 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Implements HEXPIRE, HTTL, HPERSIST and their variants, which manage the TTLs of hash
  * fields. As in Redis, a wrong key type is reported before an invalid argument. */
-#include "base/text.h"
 #include "data/collection/elements.h"
 
 /* The reply codes for a single field. */

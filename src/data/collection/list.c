@@ -92,13 +92,6 @@ static bool list_index_to_rank(const struct elements *e, int64_t index, uint64_t
     return true;
 }
 
-static void read_element_at_rank(const struct elements *e, uint64_t rank, struct tree_iter *w,
-                                 struct tree_element *out)
-{
-    tree_seek_rank(w, &e->c.tree, rank);
-    check(tree_next(w, out));
-}
-
 void list_push(struct elements *e, bool left, struct bytes value)
 {
     uint8_t key[LIST_KEY_BYTES];
@@ -106,7 +99,8 @@ void list_push(struct elements *e, bool left, struct bytes value)
     elements_put_tree_key(e, tree_key_for_list_position(key, number_for_push(e, left)), value);
 }
 
-bool list_open(struct elements *e, const struct command_call *call, uint32_t at)
+/* Opens the list named by argument `at`. Returns false after replying with an error. */
+static bool list_open(struct elements *e, const struct command_call *call, uint32_t at)
 {
     return elements_open(e, call, call->args[at], ITEM_LIST);
 }
@@ -129,32 +123,24 @@ void eval_push(const struct command_call *call)
     elements_close(&e);
 }
 
-void eval_llen(const struct command_call *call)
-{
-    elements_reply_count(call, ITEM_LIST);
-}
-
 void eval_lindex(const struct command_call *call)
 {
     struct elements e;
-    struct tree_element element;
     struct tree_iter w;
-    int64_t index;
+    int64_t index = 0;
     uint64_t rank;
 
     if (!list_open(&e, call, 1)) return;
-    if (e.item.type != ITEM_NONE && !eval_parse_int_arg(call, 2, &index)) {
-        elements_close(&e);
-        return;
-    }
-    if (e.item.type != ITEM_NONE && list_index_to_rank(&e, index, &rank)) {
-        const size_t start = call->reply->out->len;
-        read_element_at_rank(&e, rank, &w, &element);
-        if (elements_check_reply_space(&e, start, element.value.len))
+    if (e.item.type != ITEM_NONE && !parse_i64(call->args[2], &index)) {
+        eval_reply_error(call, ERROR_NOT_INT);
+    } else if (!list_index_to_rank(&e, index, &rank)) {
+        reply_null(call->reply);
+    } else {
+        const struct tree_element element = elements_at_rank(&e, rank, &w);
+
+        if (elements_check_reply_space(&e, call->reply->out->len, element.value.len))
             elements_reply_value(&e, call->reply, &element);
         tree_iter_close(&w);
-    } else {
-        reply_null(call->reply);
     }
     elements_close(&e);
 }
@@ -162,7 +148,6 @@ void eval_lindex(const struct command_call *call)
 void eval_lset(const struct command_call *call)
 {
     struct elements e;
-    struct tree_element element;
     struct tree_iter w;
     int64_t index;
     uint64_t rank;
@@ -170,40 +155,32 @@ void eval_lset(const struct command_call *call)
     if (!list_open(&e, call, 1)) return;
     if (e.item.type == ITEM_NONE) {
         eval_reply_error(call, ERROR_NO_SUCH_KEY);
-    } else if (eval_parse_int_arg(call, 2, &index)) {
-        if (list_index_to_rank(&e, index, &rank)) {
-            read_element_at_rank(&e, rank, &w, &element);
-            elements_put_tree_key(&e, element.key, call->args[3]);
-            tree_iter_close(&w);
-            reply_ok(call->reply);
-        } else {
-            eval_reply_error(call, ERROR_INDEX_RANGE);
-        }
+    } else if (!parse_i64(call->args[2], &index)) {
+        eval_reply_error(call, ERROR_NOT_INT);
+    } else if (!list_index_to_rank(&e, index, &rank)) {
+        eval_reply_error(call, ERROR_INDEX_RANGE);
+    } else {
+        elements_put_tree_key(&e, elements_at_rank(&e, rank, &w).key, call->args[3]);
+        tree_iter_close(&w);
+        reply_ok(call->reply);
     }
     elements_close(&e);
 }
 
 /* ---- Ranges ---- */
 
-static bool parse_index_range(const struct command_call *call, int64_t *first, int64_t *last)
+/* Opens the list for "key first last", and sets *span to the ranks in that range. Returns false
+ * after replying with an error. */
+static bool open_list_range(struct elements *e, const struct command_call *call,
+                            struct rank_span *span)
 {
-    return eval_parse_int_arg(call, 2, first) && eval_parse_int_arg(call, 3, last);
-}
+    int64_t first, last;
 
-/* Converts a client's inclusive range of list indexes, which may be negative, to the
- * range [*from, *to) counted from the start. Clamps the range as Redis does. An empty
- * range gives *from == *to. */
-static void clamp_index_range(const struct elements *e, int64_t first, int64_t last, uint64_t *from,
-                              uint64_t *to)
-{
-    const int64_t count = (int64_t)elements_count(e);
-
-    if (first < 0) first += count;
-    if (last < 0) last += count;
-    if (first < 0) first = 0;
-    if (last >= count) last = count - 1;
-    *from = first <= last ? (uint64_t)first : 0;
-    *to = first <= last ? (uint64_t)last + 1 : 0;
+    if (!eval_parse_int_arg(call, 2, &first) || !eval_parse_int_arg(call, 3, &last) ||
+        !list_open(e, call, 1))
+        return false;
+    *span = elements_clamp_range(e, first, last);
+    return true;
 }
 
 /* Replies with the list elements at indexes [from, to), last first if `reverse` is set.
@@ -230,28 +207,25 @@ static bool reply_list_range(struct elements *e, uint64_t from, uint64_t to, boo
 void eval_lrange(const struct command_call *call)
 {
     struct elements e;
-    int64_t first, last;
-    uint64_t from, to;
+    struct rank_span span;
 
-    if (!parse_index_range(call, &first, &last) || !list_open(&e, call, 1)) return;
-    clamp_index_range(&e, first, last, &from, &to);
-    reply_list_range(&e, from, to, false);
+    if (!open_list_range(&e, call, &span)) return;
+    reply_list_range(&e, span.from, span.to, false);
     elements_close(&e);
 }
 
 void eval_ltrim(const struct command_call *call)
 {
     struct elements e;
-    int64_t first, last;
-    uint64_t from, to;
+    struct rank_span kept;
 
-    if (!parse_index_range(call, &first, &last) || !list_open(&e, call, 1)) return;
-    clamp_index_range(&e, first, last, &from, &to);
-    const uint64_t bytes = elements_range_log_bytes(&e, 0, from) +
-                           elements_range_log_bytes(&e, to, elements_count(&e));
-    if (!elements_check_removal(&e, elements_count(&e) - (to - from), bytes)) return;
-    elements_remove_range(&e, to, elements_count(&e));
-    elements_remove_range(&e, 0, from);
+    if (!open_list_range(&e, call, &kept)) return;
+    const uint64_t bytes = elements_range_log_bytes(&e, 0, kept.from) +
+                           elements_range_log_bytes(&e, kept.to, elements_count(&e));
+
+    if (!elements_check_removal(&e, elements_count(&e) - (kept.to - kept.from), bytes)) return;
+    elements_remove_range(&e, kept.to, elements_count(&e));
+    elements_remove_range(&e, 0, kept.from);
     reply_ok(call->reply);
     elements_close(&e);
 }
@@ -269,39 +243,21 @@ bool list_pop_and_reply(struct elements *e, bool left, uint64_t n)
     return true;
 }
 
-/* Removes `element`, which is at an end of the list. */
-static void remove_end_element(struct elements *e, const struct tree_element *element)
+void list_pop_one(struct elements *e, bool left, struct buf *copy)
 {
+    struct tree_iter w;
+    const struct tree_element element = elements_at_rank(e, left ? 0 : elements_count(e) - 1, &w);
+
+    if (copy != NULL)
+        elements_read_value(e, &element, copy);
+    else
+        elements_reply_value(e, e->call->reply, &element);
+    /* Removing one element by its key is cheaper than elements_remove_range(), which has to look up
+     * both ends of a range. */
     if (elements_count(e) > 1)
-        /* Removing one element by its key is cheaper than elements_remove_range(), which has to
-         * look up both ends of a range. */
-        elements_remove_tree_key(e, element->key);
+        elements_remove_tree_key(e, element.key);
     else
         elements_remove_range(e, 0, 1);
-}
-
-/* The value is copied, because removing the element invalidates its bytes. */
-bool list_pop_one(struct elements *e, bool left, struct buf *value)
-{
-    struct tree_iter w;
-    struct tree_element element;
-
-    if (elements_count(e) == 0) return false;
-    read_element_at_rank(e, left ? 0 : elements_count(e) - 1, &w, &element);
-    elements_read_value(e, &element, value);
-    remove_end_element(e, &element);
-    tree_iter_close(&w);
-    return true;
-}
-
-static void pop_one_and_reply(struct elements *e, bool left)
-{
-    struct tree_iter w;
-    struct tree_element element;
-
-    read_element_at_rank(e, left ? 0 : elements_count(e) - 1, &w, &element);
-    elements_reply_value(e, e->call->reply, &element);
-    remove_end_element(e, &element);
     tree_iter_close(&w);
 }
 
@@ -310,27 +266,16 @@ void eval_pop(const struct command_call *call)
 {
     const bool left = call->command->id == COMMAND_LPOP, has_count = call->n_args == 3;
     struct elements e;
-    int64_t n = 1;
+    uint64_t n;
 
-    if (call->n_args > 3) {
-        eval_reply_error_with_command(call, ERROR_ARITY);
-        return;
-    }
-    if (has_count && (!parse_i64(call->args[2], &n) || n < 0)) {
-        eval_reply_error(call, ERROR_NOT_POSITIVE);
-        return;
-    }
-    if (!list_open(&e, call, 1)) return;
+    if (!eval_parse_pop_count(call, ERROR_ARITY, &n) || !list_open(&e, call, 1)) return;
     if (e.item.type == ITEM_NONE) {
-        if (has_count)
-            reply_null_array(call->reply);
-        else
-            reply_null(call->reply);
+        (has_count ? reply_null_array : reply_null)(call->reply);
     } else if (has_count) {
-        list_pop_and_reply(&e, left, (uint64_t)n);
+        list_pop_and_reply(&e, left, n);
     } else {
         e.is_last_change = true;
-        pop_one_and_reply(&e, left);
+        list_pop_one(&e, left, NULL);
     }
     elements_close(&e);
 }
@@ -350,11 +295,8 @@ void eval_lmove(const struct command_call *call)
     if (!list_open(&source, call, 1)) return;
     if (source.item.type == ITEM_NONE) {
         reply_null(call->reply);
-        elements_close(&source);
-        return;
-    }
-    /* Open the target first, so that a wrong type fails before the source is changed. */
-    if (list_open(&target, call, 2)) {
+    } else if (list_open(&target, call, 2)) {
+        /* The target is opened first, so that a wrong type fails before the source is changed. */
         const int64_t expires_at_ms = target.item.expires_at_ms;
         elements_close(&target);
         list_pop_one(&source, from_left, &value);
@@ -438,9 +380,7 @@ void eval_lrem(const struct command_call *call)
     if (backwards) reverse_marks(&e, &m, n_scanned);
     const bool is_all = m.n == elements_count(&e);
     const enum error_code error = is_all ? ERROR_NONE : bulk_check_removal(&e, m.n, key_bytes);
-    if (error != ERROR_NONE) {
-        eval_reply_error(call, error);
-    } else {
+    if (eval_require_ok(call, error)) {
         if (is_all)
             elements_remove_range(&e, 0, m.n);
         else
@@ -458,21 +398,20 @@ static void make_sort_key_for_gap(const struct elements *e, uint64_t from, uint6
 {
     struct buf low = eval_scratch_buf(e->call);
     struct tree_iter w;
-    struct tree_element element;
 
     if (from == 0 || to == elements_count(e)) {
         out->len = 0;
         tree_key_append_list_position(out, number_for_push(e, from == 0));
         return;
     }
-    read_element_at_rank(e, from - 1, &w, &element);
-    buf_put(&low, element.key.at, element.key.len);
+    buf_set(&low, elements_at_rank(e, from - 1, &w).key);
     tree_iter_close(&w);
-    read_element_at_rank(e, to, &w, &element);
+    const struct bytes high = elements_at_rank(e, to, &w).key;
+
     if (e->call->is_multi_master)
-        list_position_between(buf_bytes(&low), element.key, out);
+        list_position_between(buf_bytes(&low), high, out);
     else
-        make_sort_key_between(buf_bytes(&low), element.key, out);
+        make_sort_key_between(buf_bytes(&low), high, out);
     tree_iter_close(&w);
     buf_free(&low);
     /* Pad the sort key to a full 8-byte number. If this element becomes the first or
@@ -615,11 +554,7 @@ void eval_lpos(const struct command_call *call)
     uint64_t n_found = 0, n_scanned = 0;
 
     enum error_code error = parse_lpos_options(call, &s);
-    if (error != ERROR_NONE) {
-        eval_reply_error(call, error);
-        return;
-    }
-    if (!list_open(&e, call, 1)) return;
+    if (!eval_require_ok(call, error) || !list_open(&e, call, 1)) return;
     const uint64_t count = elements_count(&e);
     const bool backwards = s.rank < 0;
     const uint64_t limit = s.count == 0 ? UINT64_MAX : (uint64_t)s.count;
@@ -639,9 +574,7 @@ void eval_lpos(const struct command_call *call)
     }
     tree_iter_close(&w);
     elements_close(&e);
-    if (error != ERROR_NONE) {
-        eval_reply_error(call, error);
-    } else {
+    if (eval_require_ok(call, error)) {
         if (s.has_count)
             reply_array(call->reply, n_found);
         else if (n_found == 0)
@@ -649,39 +582,6 @@ void eval_lpos(const struct command_call *call)
         buf_put(call->reply->out, found_buf.at, found_buf.len);
     }
     buf_free(&found_buf);
-}
-
-/* Implements "LMPOP numkeys key [key ...] LEFT|RIGHT [COUNT count]". */
-void eval_lmpop(const struct command_call *call)
-{
-    const size_t start = call->reply->out->len;
-    struct elements e;
-    struct mpop_args m;
-    const enum error_code error = eval_parse_mpop_args(call->args, call->n_args, ITEM_LIST, &m);
-
-    if (error != ERROR_NONE) {
-        eval_reply_error(call, error);
-        return;
-    }
-    for (uint32_t i = 2; i < 2 + m.n_keys; i++) {
-        if (!list_open(&e, call, i)) return;
-        const bool any = elements_count(&e) > 0;
-        if (any) {
-            reply_array(call->reply, 2);
-            reply_bulk(call->reply, call->args[i]);
-            struct buf *out = call->reply->out;
-            const size_t at = out->len;
-            /* If list_pop_and_reply() replies with an error, remove the array header and the key
-             * that precede the error, so that the error is the whole reply. */
-            if (!list_pop_and_reply(&e, m.from_low_end, m.count)) {
-                memmove(out->at + start, out->at + at, out->len - at);
-                out->len -= at - start;
-            }
-        }
-        elements_close(&e);
-        if (any) return;
-    }
-    reply_null_array(call->reply);
 }
 
 /* ---- The data type ---- */

@@ -5,14 +5,13 @@
 
 #include "data/collection/elements.h"
 
-/* Opens the list named by argument `at`. Returns false after replying with an error. */
-bool list_open(struct elements *e, const struct command_call *call, uint32_t at);
 /* Adds an element at the left or right end. */
 void list_push(struct elements *e, bool left, struct bytes value);
 /* Pops up to `n` elements and replies with them as an array. If the reply would be too
  * large, replies with an error, pops nothing and returns false. */
 bool list_pop_and_reply(struct elements *e, bool left, uint64_t n);
-/* Pops one element and appends it to `value`. Returns false if the list is empty. */
-bool list_pop_one(struct elements *e, bool left, struct buf *value);
+/* Pops one element of a non-empty list. Appends its value to `copy`, or replies with the value if
+ * `copy` is NULL. */
+void list_pop_one(struct elements *e, bool left, struct buf *copy);
 /* Parses LEFT or RIGHT. Returns false for any other word. */
 MUST_USE bool list_parse_side(struct bytes word, bool *left);

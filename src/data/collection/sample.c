@@ -6,19 +6,6 @@
 #include "base/text.h"
 #include "data/collection/elements.h"
 
-static bool read_element_at_rank(const struct elements *e, uint64_t rank, struct tree_iter *w,
-                                 struct tree_element *out)
-{
-    tree_seek_rank(w, &e->c.tree, rank);
-    return tree_next(w, out);
-}
-
-static void reply_name(struct elements *e, struct reply *reply, const struct tree_element *element)
-{
-    (void)e;
-    reply_bulk(reply, tree_key_member(element->key));
-}
-
 /* Performs one step of Floyd's algorithm for sampling without replacement [FLOYD]. Picks
  * a random rank up to `j`, or `j` itself if that rank is already in `picked`. Every subset
  * is equally likely. */
@@ -34,11 +21,9 @@ static uint64_t floyd_pick_rank(const struct command_call *call, struct hmap *pi
 static bool is_rank_expired(const struct elements *e, uint64_t rank)
 {
     struct tree_iter w;
-    struct tree_element element;
 
     if (e->n_expired == 0) return false;
-    check(read_element_at_rank(e, rank, &w, &element));
-    const bool is_expired = elements_is_expired(e, element.key);
+    const bool is_expired = elements_is_expired(e, elements_at_rank(e, rank, &w).key);
     tree_iter_close(&w);
     return is_expired;
 }
@@ -94,7 +79,7 @@ static bool is_sample_too_slow(const struct elements *e, int64_t n)
  * does. */
 static bool should_reply_pairs(const struct elements *e, element_reply_fn *reply_element)
 {
-    return reply_element != reply_name && e->call->reply->version > 2;
+    return reply_element != elements_reply_name && e->call->reply->version > 2;
 }
 
 /* Begins an array of `n` elements, and returns where the reply starts. */
@@ -103,8 +88,9 @@ static size_t begin_sample_reply(const struct elements *e, element_reply_fn *rep
 {
     const size_t start = e->call->reply->out->len;
 
-    reply_array(e->call->reply,
-                reply_element != reply_name && !should_reply_pairs(e, reply_element) ? 2 * n : n);
+    reply_array(
+        e->call->reply,
+        reply_element != elements_reply_name && !should_reply_pairs(e, reply_element) ? 2 * n : n);
     return start;
 }
 
@@ -130,12 +116,11 @@ static void reply_random_sample(struct elements *e, element_reply_fn *reply_elem
 
     for (uint64_t i = 0; i < n && fits; i++) {
         struct tree_iter w;
-        struct tree_element element;
         const uint64_t rank = allow_repeats      ? pick_random_rank(e, NULL)
                               : e->n_expired > 0 ? pick_random_rank(e, &picked)
                                                  : floyd_pick_rank(call, &picked, count - n + i);
+        const struct tree_element element = elements_at_rank(e, rank, &w);
 
-        check(read_element_at_rank(e, rank, &w, &element));
         fits = add_to_reply(e, reply_element, start, &element);
         tree_iter_close(&w);
     }
@@ -162,10 +147,9 @@ static void reply_all_elements(struct elements *e, element_reply_fn *reply_eleme
 static void reply_random_element(struct elements *e)
 {
     struct tree_iter w;
-    struct tree_element element;
 
-    check(read_element_at_rank(e, pick_random_rank(e, NULL), &w, &element));
-    reply_name(e, e->call->reply, &element);
+    reply_bulk(e->call->reply,
+               tree_key_member(elements_at_rank(e, pick_random_rank(e, NULL), &w).key));
     tree_iter_close(&w);
 }
 
@@ -186,13 +170,12 @@ void elements_reply_random(const struct command_call *call, enum item_type type,
 {
     struct elements e;
     int64_t n = 1;
-    const enum error_code error = parse_sample_count(call, with_option, &n);
 
-    if (error != ERROR_NONE) eval_reply_error(call, error);
-    if (error != ERROR_NONE || !elements_open(&e, call, call->args[1], type)) return;
+    if (!eval_require_ok(call, parse_sample_count(call, with_option, &n))) return;
+    if (!elements_open(&e, call, call->args[1], type)) return;
     const uint64_t count = elements_count(&e);
     const enum error_code too_large = check_sample_size(&e, n);
-    if (call->n_args < 4) reply_element = reply_name;
+    if (call->n_args < 4) reply_element = elements_reply_name;
     if (call->n_args == 2 && count == 0)
         reply_null(call->reply);
     else if (is_sample_too_slow(&e, n))

@@ -1,7 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Implements the set commands. */
-#include "base/check.h"
-#include "base/text.h"
 #include "data/collection/bulk.h"
 #include "data/type.h"
 
@@ -33,16 +31,6 @@ void eval_sadd(const struct command_call *call)
     reply_int(call->reply, added);
 }
 
-void eval_srem(const struct command_call *call)
-{
-    elements_remove_args(call, ITEM_SET);
-}
-
-void eval_scard(const struct command_call *call)
-{
-    elements_reply_count(call, ITEM_SET);
-}
-
 /* Implements SISMEMBER and SMISMEMBER. */
 void eval_sismember(const struct command_call *call)
 {
@@ -56,21 +44,14 @@ void eval_sismember(const struct command_call *call)
     elements_close(&e);
 }
 
-static void reply_member(struct elements *e, struct reply *reply,
-                         const struct tree_element *element)
-{
-    (void)e;
-    reply_bulk(reply, tree_key_member(element->key));
-}
-
 void eval_srandmember(const struct command_call *call)
 {
-    elements_reply_random(call, ITEM_SET, NULL, reply_member);
+    elements_reply_random(call, ITEM_SET, NULL, elements_reply_name);
 }
 
 void eval_sscan(const struct command_call *call)
 {
-    elements_scan(call, ITEM_SET, reply_member, 1);
+    elements_scan(call, ITEM_SET, elements_reply_name, 1);
 }
 
 void eval_smove(const struct command_call *call)
@@ -83,23 +64,19 @@ void eval_smove(const struct command_call *call)
     if (!elements_open(&source, call, call->args[1], ITEM_SET)) return;
     if (source.item.type == ITEM_NONE) {
         reply_int(call->reply, 0);
-        elements_close(&source);
-        return;
-    }
-    if (!elements_open(&target, call, call->args[2], ITEM_SET)) {
-        elements_close(&source);
-        return;
-    }
-    const bool moves = elements_find(&source, member, &found);
-    if (moves && !same) {
-        const bool is_in_target = elements_find(&target, member, &found);
+    } else if (elements_open(&target, call, call->args[2], ITEM_SET)) {
+        const bool moves = elements_find(&source, member, &found);
 
-        elements_remove(&source, member);
-        add_member(&target, member, is_in_target);
+        if (moves && !same) {
+            const bool is_in_target = elements_find(&target, member, &found);
+
+            elements_remove(&source, member);
+            add_member(&target, member, is_in_target);
+        }
+        elements_close(&target);
+        reply_int(call->reply, moves);
     }
     elements_close(&source);
-    elements_close(&target);
-    reply_int(call->reply, moves);
 }
 
 /* ---- SPOP ---- */
@@ -112,14 +89,10 @@ static void pop_random_members(struct elements *e, uint64_t n)
 
     for (; n > 0; n--) {
         struct tree_iter w;
-        struct tree_element element;
+        const uint64_t rank = prng_below(call->prng, elements_count(e));
 
-        tree_seek_rank(&w, &e->c.tree, prng_below(call->prng, elements_count(e)));
-        check(tree_next(&w, &element));
-        const struct bytes member = tree_key_member(element.key);
-        name.len = 0;
-        buf_put(&name, member.at, member.len);
-        reply_bulk(call->reply, member);
+        buf_set(&name, tree_key_member(elements_at_rank(e, rank, &w).key));
+        reply_bulk(call->reply, buf_bytes(&name));
         tree_iter_close(&w);
         elements_remove(e, buf_bytes(&name));
     }
@@ -128,11 +101,10 @@ static void pop_random_members(struct elements *e, uint64_t n)
 
 /* Appends a member to the reply. Returns false after replacing the reply from offset
  * `start` with an error. */
-static bool reply_popped_member(struct elements *e, size_t start,
-                                const struct tree_element *element)
+static bool reply_popped_member(struct elements *e, size_t start, struct bytes key)
 {
-    if (!elements_check_reply_space(e, start, element->key.len)) return false;
-    reply_bulk(e->call->reply, tree_key_member(element->key));
+    if (!elements_check_reply_space(e, start, key.len)) return false;
+    reply_bulk(e->call->reply, tree_key_member(key));
     return true;
 }
 
@@ -152,26 +124,16 @@ static bool check_spop_limits(struct elements *e, size_t start, uint64_t n)
  * chosen with Floyd's algorithm [FLOYD], so every subset is equally likely. */
 static void pop_members_in_bulk(struct elements *e, size_t start, uint64_t n)
 {
-    enum { STEPS_PER_SEEK = 16 };
     const uint64_t count = elements_count(e);
     struct rank_bitmap m = {.bits = eval_scratch_buf(e->call)};
     struct tree_iter w;
-    struct tree_element element;
     bool fits = true;
 
     for (uint64_t last = count - n; last < count; last++)
         if (!rank_bitmap_add(&m, prng_below(e->call->prng, last + 1))) rank_bitmap_add(&m, last);
     tree_seek_rank(&w, &e->c.tree, 0);
-    for (uint64_t rank = 0, at = 0; fits && rank_bitmap_next(&m, &rank); rank++) {
-        if (rank - at > STEPS_PER_SEEK || e->c.tree.has_long_keys) {
-            tree_iter_close(&w);
-            tree_seek_rank(&w, &e->c.tree, at = rank);
-        }
-        do {
-            check(tree_next(&w, &element));
-        } while (at++ < rank);
-        fits = reply_popped_member(e, start, &element);
-    }
+    for (uint64_t rank = 0, next_rank = 0; fits && rank_bitmap_next(&m, &rank); rank++)
+        fits = reply_popped_member(e, start, elements_advance_to_rank(e, &w, &next_rank, rank).key);
     tree_iter_close(&w);
     if (fits && check_spop_limits(e, start, n)) bulk_remove_marked(e, &m);
     buf_free(&m.bits);
@@ -189,7 +151,7 @@ static void pop_all_members(struct elements *e, size_t start)
 
     ordered_walk_begin(&w, &e->c, ITEM_SET, 0);
     while (fits && ordered_walk_next(&w, &element))
-        fits = reply_popped_member(e, start, &element);
+        fits = reply_popped_member(e, start, element.key);
     ordered_walk_end(&w);
     if (!fits) return;
     /* MODE multi replicates the removal of each member, and not a delete of the key. */
@@ -208,29 +170,23 @@ void eval_spop(const struct command_call *call)
     enum { ONE_BY_ONE_MAX = 1024 };
     const size_t start = call->reply->out->len;
     struct elements e;
-    int64_t n = 1;
+    uint64_t n;
 
-    if (call->n_args > 3) {
-        eval_reply_error(call, ERROR_SYNTAX);
-        return;
-    }
-    if (call->n_args == 3 && (!parse_i64(call->args[2], &n) || n < 0)) {
-        eval_reply_error(call, ERROR_NOT_POSITIVE);
-        return;
-    }
+    if (!eval_parse_pop_count(call, ERROR_SYNTAX, &n)) return;
     if (!elements_open(&e, call, call->args[1], ITEM_SET)) return;
     const uint64_t count = elements_count(&e);
-    if ((uint64_t)n > count) n = (int64_t)count;
+
+    if (n > count) n = count;
     if (call->n_args == 3)
-        reply_set(call->reply, (uint64_t)n);
+        reply_set(call->reply, n);
     else if (count == 0)
         reply_null(call->reply);
-    if (n > 1 && (uint64_t)n == count) pop_all_members(&e, start);
+    if (n > 1 && n == count) pop_all_members(&e, start);
     /* Only the bulk path checks the size of the reply and of the log entry before it removes. */
-    else if (n > ONE_BY_ONE_MAX || (e.c.tree.has_long_keys && n > 0 && (uint64_t)n < count))
-        pop_members_in_bulk(&e, start, (uint64_t)n);
+    else if (n > ONE_BY_ONE_MAX || (e.c.tree.has_long_keys && n > 0 && n < count))
+        pop_members_in_bulk(&e, start, n);
     else
-        pop_random_members(&e, (uint64_t)n);
+        pop_random_members(&e, n);
     elements_close(&e);
 }
 
@@ -317,14 +273,10 @@ static void reply_members(const struct result_set *g)
     struct cursor in = cursor_of(buf_bytes(&g->encoded));
     int64_t sorted[INTSET_MEMBERS_MAX];
     struct bytes key, value;
-    enum error_code error = g->error;
 
-    if (error == ERROR_NONE)
-        error = eval_check_reply_capacity(call, g->encoded.len + g->n * BULK_HEAD_BYTES);
-    if (error != ERROR_NONE) {
-        eval_reply_error(call, error);
+    if (!eval_require_ok(call, g->error) ||
+        !eval_require_reply_space(call, g->encoded.len + g->n * BULK_HEAD_BYTES))
         return;
-    }
     reply_set(call->reply, g->n);
     if (sort_integer_members(buf_bytes(&g->encoded), g->n, sorted)) {
         for (uint64_t i = 0; i < g->n; i++)
@@ -337,64 +289,26 @@ static void reply_members(const struct result_set *g)
     }
 }
 
-/* Implements SMEMBERS, SINTER, SUNION and SDIFF. */
-static void reply_set_operation(const struct command_call *call, enum set_operation op)
+/* Implements SMEMBERS, SINTER, SUNION, SDIFF and their STORE forms. */
+void eval_set_operation(const struct command_call *call)
 {
+    const enum command_id id = call->command->id;
+    const enum set_operation op = id == COMMAND_SINTER || id == COMMAND_SINTERSTORE ? SET_OP_INTER
+                                  : id == COMMAND_SDIFF || id == COMMAND_SDIFFSTORE ? SET_OP_DIFF
+                                                                                    : SET_OP_UNION;
+    const bool stores = (call->command->flags & CF_WRITE) != 0;
+    const uint32_t first = stores ? 2 : 1;
     struct result_set g = result_set_new(call);
     struct input_sets s;
 
-    if (!open_input_sets(&s, call, 1, call->n_args - 1)) return;
+    if (!open_input_sets(&s, call, first, call->n_args - first)) return;
     compute_set_operation(&s, op, UINT64_MAX, &g);
     close_input_sets(&s);
-    reply_members(&g);
+    if (stores)
+        bulk_store_and_reply(&g, call->args[1], ITEM_SET);
+    else
+        reply_members(&g);
     buf_free(&g.encoded);
-}
-
-static void store_set_operation(const struct command_call *call, enum set_operation op)
-{
-    struct result_set g = result_set_new(call);
-    struct input_sets s;
-
-    if (!open_input_sets(&s, call, 2, call->n_args - 2)) return;
-    compute_set_operation(&s, op, UINT64_MAX, &g);
-    close_input_sets(&s);
-    bulk_store_and_reply(&g, call->args[1], ITEM_SET);
-    buf_free(&g.encoded);
-}
-
-void eval_smembers(const struct command_call *call)
-{
-    reply_set_operation(call, SET_OP_UNION);
-}
-
-void eval_sinter(const struct command_call *call)
-{
-    reply_set_operation(call, SET_OP_INTER);
-}
-
-void eval_sunion(const struct command_call *call)
-{
-    reply_set_operation(call, SET_OP_UNION);
-}
-
-void eval_sdiff(const struct command_call *call)
-{
-    reply_set_operation(call, SET_OP_DIFF);
-}
-
-void eval_sinterstore(const struct command_call *call)
-{
-    store_set_operation(call, SET_OP_INTER);
-}
-
-void eval_sunionstore(const struct command_call *call)
-{
-    store_set_operation(call, SET_OP_UNION);
-}
-
-void eval_sdiffstore(const struct command_call *call)
-{
-    store_set_operation(call, SET_OP_DIFF);
 }
 
 /* Implements "SINTERCARD numkeys key [key ...] [LIMIT limit]". */

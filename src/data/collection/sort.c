@@ -109,20 +109,13 @@ static struct bytes sort_string_bytes(const struct sort_state *s, struct sort_st
     return t.len > 0 ? (struct bytes){s->texts.at + t.at, t.len} : BYTES_OF("");
 }
 
-static bool check_sort_reply_space(const struct sort_state *s, uint64_t bytes)
-{
-    const enum error_code error = eval_check_reply_capacity(s->call, bytes);
-
-    return error == ERROR_NONE || eval_fail(s->call, error);
-}
-
 /* Sets *out to describe a string of `len` bytes at the end of the buffer s->texts. The
  * caller must then append the bytes. Returns false after replying with an error if the
  * buffer may not grow that much. */
 static bool begin_sort_string(struct sort_state *s, uint64_t len, struct sort_string *out)
 {
     *out = (struct sort_string){(uint32_t)s->texts.len, (uint32_t)len, true};
-    return check_sort_reply_space(s, s->texts.len + len);
+    return eval_require_reply_space(s->call, s->texts.len + len);
 }
 
 static bool copy_element_value(struct sort_state *s, const struct elements *e,
@@ -391,7 +384,7 @@ static bool load_sort_results(struct sort_state *s)
             bytes += result.len + sizeof result;
         } while (cursor_remaining(&in) > 0);
     }
-    return s->store_arg != 0 || check_sort_reply_space(s, bytes);
+    return s->store_arg != 0 || eval_require_reply_space(s->call, bytes);
 }
 
 static void reply_sort_results(const struct sort_state *s, const struct sort_string *results,

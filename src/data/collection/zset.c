@@ -24,17 +24,17 @@ bool zset_parse_score(struct bytes text, double *out)
     return number_parse_double(text, NUMBER_IN_RANGE, out);
 }
 
+double zset_element_score(const struct elements *e, const struct tree_element *element)
+{
+    if (element->key.at[0] == PART_SCORES) return tree_key_score(element->key);
+    return e->type == ITEM_ZSET ? score_decode(element->value.at) : 1;
+}
+
 void zset_reply_member_and_score(struct elements *e, struct reply *reply,
                                  const struct tree_element *element)
 {
-    double score;
-
-    reply_bulk(reply, tree_key_member(element->key));
-    if (element->key.at[0] == PART_SCORES)
-        score = tree_key_score(element->key);
-    else
-        score = e->type == ITEM_ZSET ? score_decode(element->value.at) : 1;
-    reply_double(reply, score);
+    elements_reply_name(e, reply, element);
+    reply_double(reply, zset_element_score(e, element));
 }
 
 /* ---- ZADD ---- */
@@ -43,21 +43,18 @@ enum { ADD_NX = 1, ADD_XX = 2, ADD_GT = 4, ADD_LT = 8, ADD_CH = 16, ADD_INCR = 3
 
 static uint32_t parse_zadd_options(const struct command_call *call, unsigned *flags)
 {
-    static const struct {
-        const char *name;
-        unsigned flag;
-    } options[] = {{"nx", ADD_NX}, {"xx", ADD_XX}, {"gt", ADD_GT},
-                   {"lt", ADD_LT}, {"ch", ADD_CH}, {"incr", ADD_INCR}};
-    uint32_t at = 2, i = 0;
+    enum { ADD_OPTIONS = 6 };
+    /* The names are in the order of the flags. */
+    static const char *const names[ADD_OPTIONS] = {"nx", "xx", "gt", "lt", "ch", "incr"};
+    uint32_t at = 2;
 
     *flags = 0;
     /* Options start with a letter, and most scores with a digit. */
-    while (at < call->n_args && call->args[at].len > 0 && call->args[at].at[0] > '9') {
-        for (i = 0; i < 6 && !bytes_equal_nocase(call->args[at], options[i].name);)
-            i++;
-        if (i == 6) break;
-        *flags |= options[i].flag;
-        at++;
+    for (; at < call->n_args && call->args[at].len > 0 && call->args[at].at[0] > '9'; at++) {
+        const uint32_t option = eval_match_keyword(call->args[at], names, ADD_OPTIONS);
+
+        if (option == ADD_OPTIONS) break;
+        *flags |= 1U << option;
     }
     return at;
 }
@@ -90,7 +87,7 @@ static bool zadd_flags_allow(unsigned flags, bool found, double old, double scor
     return (flags & ADD_LT) == 0 || score < old;
 }
 
-void zset_put(struct elements *e, struct bytes member, double score)
+static void zset_put(struct elements *e, struct bytes member, double score)
 {
     uint8_t value[SCORE_BYTES];
 
@@ -114,11 +111,7 @@ static void zadd_members(const struct command_call *call, unsigned flags, uint32
     double score = 0;
     bool done = false;
 
-    const enum error_code error = check_zadd_args(call, flags, first, &score);
-    if (error != ERROR_NONE) {
-        eval_reply_error(call, error);
-        return;
-    }
+    if (!eval_require_ok(call, check_zadd_args(call, flags, first, &score))) return;
     if (!zset_open(&e, call)) return;
     if ((flags & (ADD_GT | ADD_LT)) != 0 && (flags & ADD_INCR) == 0)
         eval_set_merge_rule(call, (flags & ADD_GT) != 0 ? MERGE_MAX : MERGE_MIN, NULL);
@@ -217,16 +210,6 @@ void eval_zrank(const struct command_call *call)
     elements_close(&e);
 }
 
-void eval_zcard(const struct command_call *call)
-{
-    elements_reply_count(call, ITEM_ZSET);
-}
-
-void eval_zrem(const struct command_call *call)
-{
-    elements_remove_args(call, ITEM_ZSET);
-}
-
 /* Writes a member and its score for ZSCAN, which returns scores as strings even in
  * RESP3. */
 static void reply_zscan_member(struct elements *e, struct reply *reply,
@@ -250,97 +233,38 @@ void eval_zrandmember(const struct command_call *call)
 /* Parses one bound of a score range, such as "1.5" or "(1.5", and returns false if the
  * text is invalid. `is_upper` is true for the upper bound and false for the lower bound.
  *
- * Appends to `key` a search key for the sorted set's tree (not a Redis key). The members
+ * Writes to `key` a search key for the sorted set's tree (not a Redis key). The members
  * in the range are those that sort at or after the search key of the lower bound, and
  * before that of the upper bound. */
-static bool parse_score_bound(struct bytes text, bool is_upper, struct buf *key)
+static bool parse_score_bound(struct bytes text, bool is_upper, uint8_t key[1 + SCORE_BYTES])
 {
     const bool is_exclusive = text.len > 0 && text.at[0] == '(';
-    uint8_t bytes[SCORE_BYTES];
     double score;
 
     if (is_exclusive) text = (struct bytes){text.at + 1, text.len - 1};
     if (!number_parse_double(number_trim_for_strtod(text), NUMBER_ANY_SIZE, &score)) return false;
-    score_encode(bytes, score);
-    if (is_exclusive != is_upper) store_u64be(bytes, load_u64be(bytes) + 1);
-    buf_put_u8(key, PART_SCORES);
-    buf_put(key, bytes, sizeof bytes);
+    key[0] = PART_SCORES;
+    score_encode(key + 1, score);
+    if (is_exclusive != is_upper) store_u64be(key + 1, load_u64be(key + 1) + 1);
     return true;
 }
 
-static enum error_code check_range_bounds(const struct command_call *call, enum zset_range_type by,
-                                          struct bytes first, struct bytes last)
-{
-    struct buf key = eval_scratch_buf(call);
-    int64_t rank;
-    enum error_code error = ERROR_NONE;
-
-    switch (by) {
-    case BY_RANK:
-        if (!parse_i64(first, &rank) || !parse_i64(last, &rank)) error = ERROR_NOT_INT;
-        break;
-    case BY_SCORE:
-        if (!parse_score_bound(first, false, &key) || !parse_score_bound(last, true, &key))
-            error = ERROR_RANGE_FLOAT;
-        break;
-    case BY_LEX:
-        if (!zset_is_lex_bound(first) || !zset_is_lex_bound(last)) error = ERROR_RANGE_STRING;
-        break;
-    }
-    buf_free(&key);
-    return error;
-}
-
-/* Converts a client's inclusive range of indexes to a half-open range of ranks in *out,
- * clamping the range as Redis does. Negative indexes count from the end. */
-static void clamp_rank_range(int64_t first, int64_t last, uint64_t count, struct rank_span *out)
-{
-    const int64_t n = (int64_t)count;
-
-    if (first < 0) first += n;
-    if (last < 0) last += n;
-    if (first < 0) first = 0;
-    if (last >= n) last = n - 1;
-    *out = first <= last ? (struct rank_span){(uint64_t)first, (uint64_t)last + 1}
-                         : (struct rank_span){0, 0};
-}
-
-static struct rank_span span_by_rank(const struct elements *e, struct bytes first,
-                                     struct bytes last, bool reverse)
-{
-    const uint64_t count = elements_count(e);
-    int64_t from, to;
-    struct rank_span span;
-
-    check(parse_i64(first, &from) && parse_i64(last, &to));
-    clamp_rank_range(from, to, count, &span);
-    if (!reverse || span.to == 0) return span;
-    return (struct rank_span){count - span.to, count - span.from};
-}
-
-static struct rank_span span_by_score(const struct elements *e, struct bytes low, struct bytes high)
-{
-    struct buf key = eval_scratch_buf(e->call);
-    struct rank_span span;
-
-    check(parse_score_bound(low, false, &key));
-    span.from = tree_rank(&e->c.tree, buf_bytes(&key));
-    key.len = 0;
-    check(parse_score_bound(high, true, &key));
-    span.to = tree_rank(&e->c.tree, buf_bytes(&key));
-    buf_free(&key);
-    return span;
-}
-
-struct rank_spans { /* An array of rank ranges (spans) in ascending order. */
-    struct rank_span *at;
-    size_t n;
+/* The bounds of a range by rank or by score. */
+struct range_bounds {
+    int64_t first, last;
+    uint8_t low[1 + SCORE_BYTES], high[1 + SCORE_BYTES];
 };
 
-static struct rank_spans spans_from_buffer(const struct buf *array)
+static enum error_code parse_range_bounds(enum zset_range_type by, struct bytes low,
+                                          struct bytes high, struct range_bounds *b)
 {
-    return (struct rank_spans){(struct rank_span *)(void *)array->at,
-                               array->len / sizeof(struct rank_span)};
+    if (by == BY_RANK)
+        return parse_i64(low, &b->first) && parse_i64(high, &b->last) ? ERROR_NONE : ERROR_NOT_INT;
+    if (by == BY_LEX)
+        return zset_is_lex_bound(low) && zset_is_lex_bound(high) ? ERROR_NONE : ERROR_RANGE_STRING;
+    return parse_score_bound(low, false, b->low) && parse_score_bound(high, true, b->high)
+               ? ERROR_NONE
+               : ERROR_RANGE_FLOAT;
 }
 
 static uint64_t count_members(struct rank_spans spans)
@@ -350,17 +274,6 @@ static uint64_t count_members(struct rank_spans spans)
     for (size_t i = 0; i < spans.n; i++)
         n += spans.at[i].to - spans.at[i].from;
     return n;
-}
-
-void zset_add_span(struct buf *spans, struct rank_span span)
-{
-    const struct rank_spans known = spans_from_buffer(spans);
-
-    if (span.to <= span.from) return;
-    if (known.n > 0 && known.at[known.n - 1].to == span.from)
-        known.at[known.n - 1].to = span.to;
-    else
-        memcpy(buf_extend(spans, sizeof span), &span, sizeof span);
 }
 
 /* An open sorted set, and the rank ranges (spans) that a command selects in it. */
@@ -376,22 +289,28 @@ static void selection_close(struct zset_selection *s)
 }
 
 /* Opens the key in argument `at` and finds the range given by the next two arguments.
- * With `reverse`, the upper bound comes first. Returns false after replying with an
- * error. */
+ * With `reverse`, the upper bound comes first, and ranks count from the end. Returns false after
+ * replying with an error. */
 static bool selection_open(struct zset_selection *s, const struct command_call *call, uint32_t at,
                            enum zset_range_type by, bool reverse)
 {
-    const struct bytes first = call->args[at + 1], last = call->args[at + 2];
-    const struct bytes low = reverse ? last : first, high = reverse ? first : last;
-    const enum error_code error = check_range_bounds(call, by, first, last);
+    const bool swaps = reverse && by != BY_RANK;
+    const struct bytes low = call->args[at + 1 + swaps], high = call->args[at + 2 - swaps];
+    struct range_bounds b = {0};
 
-    if (error != ERROR_NONE) return eval_fail(call, error);
+    if (!eval_require_ok(call, parse_range_bounds(by, low, high, &b))) return false;
     if (!elements_open(&s->set, call, call->args[at], ITEM_ZSET)) return false;
     s->spans = eval_scratch_buf(call);
     if (by == BY_RANK) {
-        zset_add_span(&s->spans, span_by_rank(&s->set, first, last, reverse));
+        const struct rank_span span = elements_clamp_range(&s->set, b.first, b.last);
+        const uint64_t n = elements_count(&s->set);
+
+        rank_spans_add(&s->spans, reverse ? (struct rank_span){n - span.to, n - span.from} : span);
     } else if (by == BY_SCORE) {
-        zset_add_span(&s->spans, span_by_score(&s->set, low, high));
+        const uint64_t from = tree_rank(&s->set.c.tree, (struct bytes){b.low, sizeof b.low});
+        const uint64_t to = tree_rank(&s->set.c.tree, (struct bytes){b.high, sizeof b.high});
+
+        rank_spans_add(&s->spans, (struct rank_span){from, to});
     } else {
         zset_find_lex_spans(&s->set, low, high, &s->spans);
     }
@@ -405,7 +324,7 @@ void eval_zcount(const struct command_call *call)
     struct zset_selection s;
 
     if (!selection_open(&s, call, 1, by, false)) return;
-    reply_int(call->reply, (int64_t)count_members(spans_from_buffer(&s.spans)));
+    reply_int(call->reply, (int64_t)count_members(rank_spans_of(&s.spans)));
     selection_close(&s);
 }
 
@@ -488,7 +407,7 @@ void eval_zremrange(const struct command_call *call)
         selection_close(&s);
         return;
     }
-    const struct rank_spans spans = spans_from_buffer(&s.spans);
+    const struct rank_spans spans = rank_spans_of(&s.spans);
     const uint64_t n = count_members(spans);
     uint64_t bytes = 0;
     for (size_t i = 0; i < spans.n; i++)
@@ -499,11 +418,7 @@ void eval_zremrange(const struct command_call *call)
         buf_free(&s.spans);
         return;
     }
-    const enum error_code error = remove_spans(&s.set, spans, n);
-    if (error != ERROR_NONE)
-        eval_reply_error(call, error);
-    else
-        reply_int(call->reply, (int64_t)n);
+    if (eval_require_ok(call, remove_spans(&s.set, spans, n))) reply_int(call->reply, (int64_t)n);
     selection_close(&s);
 }
 
@@ -641,12 +556,9 @@ void eval_zrange(const struct command_call *call)
 
     enum error_code error = parse_zrange_options(call, key + 3, stores || id == COMMAND_ZRANGE, &r);
     if (error == ERROR_NONE && stores && r.with_scores) error = ERROR_SYNTAX;
-    if (error != ERROR_NONE) {
-        eval_reply_error(call, error);
-        return;
-    }
+    if (!eval_require_ok(call, error)) return;
     if (!selection_open(&s, call, key, r.by, r.reverse)) return;
-    const struct rank_spans spans = spans_from_buffer(&s.spans);
+    const struct rank_spans spans = rank_spans_of(&s.spans);
     apply_limit_option(&r, spans);
     if (stores)
         store_spans(&s.set, spans);
@@ -664,18 +576,10 @@ void eval_zpop(const struct command_call *call)
 {
     const bool highest = call->command->id == COMMAND_ZPOPMAX, has_count = call->n_args == 3;
     struct elements e;
-    int64_t n = 1;
+    uint64_t n;
 
-    if (call->n_args > 3) {
-        eval_reply_error(call, ERROR_SYNTAX);
-        return;
-    }
-    if (has_count && (!parse_i64(call->args[2], &n) || n < 0)) {
-        eval_reply_error(call, ERROR_NOT_POSITIVE);
-        return;
-    }
-    if (!zset_open(&e, call)) return;
-    zset_pop_and_reply(&e, highest, (uint64_t)n, has_count && call->reply->version > 2);
+    if (!eval_parse_pop_count(call, ERROR_SYNTAX, &n) || !zset_open(&e, call)) return;
+    zset_pop_and_reply(&e, highest, n, has_count && call->reply->version > 2);
     elements_close(&e);
 }
 
@@ -693,38 +597,6 @@ bool zset_pop_and_reply(struct elements *e, bool highest, uint64_t n, bool pairs
     if (out->at[start] == '-') return false;
     elements_remove_range(e, span.from, span.to);
     return true;
-}
-
-/* Implements "ZMPOP numkeys key [key ...] MIN|MAX [COUNT count]". */
-void eval_zmpop(const struct command_call *call)
-{
-    const size_t start = call->reply->out->len;
-    struct elements e;
-    struct mpop_args m;
-    const enum error_code error = eval_parse_mpop_args(call->args, call->n_args, ITEM_ZSET, &m);
-
-    if (error != ERROR_NONE) {
-        eval_reply_error(call, error);
-        return;
-    }
-    for (uint32_t i = 2; i < 2 + m.n_keys; i++) {
-        if (!elements_open(&e, call, call->args[i], ITEM_ZSET)) return;
-        const bool any = elements_count(&e) > 0;
-        if (any) {
-            reply_array(call->reply, 2);
-            reply_bulk(call->reply, call->args[i]);
-            struct buf *out = call->reply->out;
-            const size_t at = out->len;
-            /* An error from zset_pop_and_reply() must be the whole reply. */
-            if (!zset_pop_and_reply(&e, !m.from_low_end, m.count, true)) {
-                memmove(out->at + start, out->at + at, out->len - at);
-                out->len -= at - start;
-            }
-        }
-        elements_close(&e);
-        if (any) return;
-    }
-    reply_null_array(call->reply);
 }
 
 /* ---- The data type ---- */

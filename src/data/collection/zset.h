@@ -5,18 +5,15 @@
 
 #include "data/collection/bulk.h"
 
-struct rank_span { /* A range of ranks; `to` is exclusive. */
-    uint64_t from, to;
-};
 enum zset_range_type { BY_RANK = 0, BY_SCORE, BY_LEX };
 
 /* Opens the sorted set in args[1]. Returns false after replying with an error. */
 bool zset_open(struct elements *e, const struct command_call *call);
 /* Parses a score, and returns whether it is valid. */
 MUST_USE bool zset_parse_score(struct bytes text, double *out);
-/* Adds a member or changes its score. */
-void zset_put(struct elements *e, struct bytes member, double score);
-/* Writes a member and its score to the reply. A member of a plain set has the score 1. */
+/* Returns the score of an element of either index. A member of a plain set has the score 1. */
+double zset_element_score(const struct elements *e, const struct tree_element *element);
+/* Writes a member and its score to the reply. */
 void zset_reply_member_and_score(struct elements *e, struct reply *reply,
                                  const struct tree_element *element);
 /* Pops up to `n` members with the highest (if `highest`) or lowest scores, and replies with them.
@@ -24,9 +21,6 @@ void zset_reply_member_and_score(struct elements *e, struct reply *reply,
  * error; nothing is popped then. */
 bool zset_pop_and_reply(struct elements *e, bool highest, uint64_t n, bool pairs);
 
-/* Appends a range of ranks to `spans`, an ascending array of struct rank_span. An empty range
- * is dropped, and adjacent ranges are merged. */
-void zset_add_span(struct buf *spans, struct rank_span span);
 /* Returns whether the text is a valid bound of a BYLEX range. */
 bool zset_is_lex_bound(struct bytes text);
 /* Finds the members between two valid BYLEX bounds, and appends the ranges of their ranks

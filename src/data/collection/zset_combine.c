@@ -4,10 +4,9 @@
 #include <math.h>
 
 #include "base/check.h"
-#include "base/text.h"
 #include "data/collection/zset.h"
 
-enum aggregate { AGGREGATE_SUM = 0, AGGREGATE_MIN, AGGREGATE_MAX };
+enum aggregate { AGGREGATE_SUM = 0, AGGREGATE_MIN, AGGREGATE_MAX, AGGREGATE_END };
 enum zset_operation { ZSET_OP_UNION, ZSET_OP_INTER, ZSET_OP_DIFF };
 
 struct zset_combiner {
@@ -67,16 +66,12 @@ static void reply_sorted_result(const struct zset_combiner *j, const struct resu
     enum { PREFETCH_DISTANCE = 16, SCORE_TEXT_BYTES = 24 };
     const struct command_call *call = j->call;
     const bool pairs = j->with_scores && call->reply->version > 2;
-    enum error_code error = g->error;
     struct bytes value;
 
-    if (error == ERROR_NONE)
-        error = eval_check_reply_capacity(call, g->encoded.len +
-                                                    (j->with_scores ? g->n * SCORE_TEXT_BYTES : 0));
-    if (error != ERROR_NONE) {
-        eval_reply_error(call, error);
+    if (!eval_require_ok(call, g->error) ||
+        !eval_require_reply_space(call,
+                                  g->encoded.len + (j->with_scores ? g->n * SCORE_TEXT_BYTES : 0)))
         return;
-    }
     struct sort_item *items = result_set_sort(g, true);
     reply_array(call->reply, j->with_scores && !pairs ? 2 * g->n : g->n);
     for (uint64_t i = 0; i < g->n; i++) {
@@ -201,12 +196,6 @@ static void order_inputs(struct zset_combiner *j)
     if (j->op != ZSET_OP_DIFF) sort_items(j->order, j->n, NULL, mem);
 }
 
-static double element_score(const struct elements *e, const struct tree_element *element)
-{
-    if (e->type == ITEM_SET) return 1;
-    return e->c.has_name_index ? score_decode(element->value.at) : tree_key_score(element->key);
-}
-
 /* Adds at most `max_members` members of the result to `out`, unless `out` is NULL, and returns
  * their number. A large sorted set is read through its index by name, so that the
  * look-ups in the other inputs go through their pages in order. */
@@ -227,7 +216,7 @@ static uint64_t combine_zsets(struct zset_combiner *j, uint64_t max_members, str
         tree_seek_rank(&w, &e->c.tree, e->c.has_name_index ? left : 0);
         for (; left > 0 && n < max_members && (out == NULL || out->error == ERROR_NONE); left--) {
             check(tree_next(&w, &element));
-            n += combine_member(j, i, tree_key_member(element.key), element_score(e, &element),
+            n += combine_member(j, i, tree_key_member(element.key), zset_element_score(e, &element),
                                 out);
         }
         tree_iter_close(&w);
@@ -240,8 +229,9 @@ static uint64_t combine_zsets(struct zset_combiner *j, uint64_t max_members, str
 
 /* ---- Commands ---- */
 
-static enum error_code parse_combine_options(struct zset_combiner *j, uint32_t at, bool stores)
+static enum error_code parse_combine_options(struct zset_combiner *j, uint32_t at)
 {
+    static const char *const aggregates[AGGREGATE_END] = {"sum", "min", "max"};
     const struct command_call *call = j->call;
     const bool weighs = j->op != ZSET_OP_DIFF;
 
@@ -252,16 +242,9 @@ static enum error_code parse_combine_options(struct zset_combiner *j, uint32_t a
             for (uint32_t i = 0; i < j->n; i++)
                 if (!zset_parse_score(call->args[++at], &j->inputs[i].weight)) return ERROR_WEIGHT;
         } else if (weighs && bytes_equal_nocase(word, "aggregate") && at + 1 < call->n_args) {
-            const struct bytes how = call->args[++at];
-            if (bytes_equal_nocase(how, "sum"))
-                j->aggregate = AGGREGATE_SUM;
-            else if (bytes_equal_nocase(how, "min"))
-                j->aggregate = AGGREGATE_MIN;
-            else if (bytes_equal_nocase(how, "max"))
-                j->aggregate = AGGREGATE_MAX;
-            else
-                return ERROR_SYNTAX;
-        } else if (!stores && bytes_equal_nocase(word, "withscores")) {
+            j->aggregate = eval_match_keyword(call->args[++at], aggregates, AGGREGATE_END);
+            if (j->aggregate == AGGREGATE_END) return ERROR_SYNTAX;
+        } else if (!j->stores && bytes_equal_nocase(word, "withscores")) {
             j->with_scores = true;
         } else {
             return ERROR_SYNTAX;
@@ -283,15 +266,21 @@ static bool parse_and_open_keys(struct zset_combiner *j, uint32_t at)
     return false;
 }
 
-static void eval_zset_operation(const struct command_call *call, enum zset_operation op,
-                                bool stores)
+/* Implements ZUNION, ZINTER, ZDIFF and their STORE forms. */
+void eval_zcombine(const struct command_call *call)
 {
+    const enum command_id id = call->command->id;
+    const enum zset_operation op = id == COMMAND_ZINTER || id == COMMAND_ZINTERSTORE ? ZSET_OP_INTER
+                                   : id == COMMAND_ZDIFF || id == COMMAND_ZDIFFSTORE
+                                       ? ZSET_OP_DIFF
+                                       : ZSET_OP_UNION;
+    const bool stores = (call->command->flags & CF_WRITE) != 0;
     struct zset_combiner j = {.call = call, .op = op, .stores = stores};
     const uint32_t at = stores ? 2 : 1;
     struct result_set g = result_set_new(call);
 
     if (!parse_and_open_keys(&j, at)) return;
-    const enum error_code error = parse_combine_options(&j, at + 1 + j.n, stores);
+    const enum error_code error = parse_combine_options(&j, at + 1 + j.n);
     if (error == ERROR_NONE) combine_zsets(&j, UINT64_MAX, &g);
     close_zset_inputs(&j);
     if (error != ERROR_NONE)
@@ -301,21 +290,6 @@ static void eval_zset_operation(const struct command_call *call, enum zset_opera
     else
         reply_sorted_result(&j, &g);
     buf_free(&g.encoded);
-}
-
-void eval_zunion(const struct command_call *call)
-{
-    eval_zset_operation(call, ZSET_OP_UNION, call->command->id == COMMAND_ZUNIONSTORE);
-}
-
-void eval_zinter(const struct command_call *call)
-{
-    eval_zset_operation(call, ZSET_OP_INTER, call->command->id == COMMAND_ZINTERSTORE);
-}
-
-void eval_zdiff(const struct command_call *call)
-{
-    eval_zset_operation(call, ZSET_OP_DIFF, call->command->id == COMMAND_ZDIFFSTORE);
 }
 
 void eval_zintercard(const struct command_call *call)

@@ -47,19 +47,16 @@ static bool is_before_lex_bound(struct bytes member, const struct lex_bound *b)
 }
 
 /* Returns the score as an integer that sorts in the same order. */
-static uint64_t score_bits(const struct tree_element *element)
+static uint64_t score_bits(struct bytes key)
 {
-    return load_u64be(element->key.at + 1);
+    return load_u64be(key.at + 1);
 }
 
 static uint64_t score_bits_at_rank(const struct elements *set, uint64_t rank)
 {
     struct tree_iter w;
-    struct tree_element element;
+    const uint64_t score = score_bits(elements_at_rank(set, rank, &w).key);
 
-    tree_seek_rank(&w, &set->c.tree, rank);
-    check(tree_next(&w, &element));
-    const uint64_t score = score_bits(&element);
     tree_iter_close(&w);
     return score;
 }
@@ -85,7 +82,7 @@ static void search_equal_scores(struct lex_search *s, uint64_t score, struct ran
     const uint64_t low = s->low.infinite < 0 ? run.from : lex_bound_rank(s, score, &s->low);
     const uint64_t high = s->high.infinite > 0 ? run.to : lex_bound_rank(s, score, &s->high);
 
-    zset_add_span(s->spans, (struct rank_span){low > run.from ? low : run.from, high});
+    rank_spans_add(s->spans, (struct rank_span){low > run.from ? low : run.from, high});
 }
 
 /* Finds the members within the BYLEX range when the scores differ. Compares the members
@@ -100,8 +97,8 @@ static void search_mixed_scores(struct lex_search *s)
     tree_seek_rank(&w, &s->set->c.tree, 0);
     while (rank < count) {
         check(tree_next(&w, &element));
-        run = score_bits(&element) == score ? run + 1 : 1;
-        score = score_bits(&element);
+        run = score_bits(element.key) == score ? run + 1 : 1;
+        score = score_bits(element.key);
         if (run > LINEAR_SCAN_MAX) {
             const uint64_t end = lex_bound_rank(s, score, &(struct lex_bound){.infinite = 1});
             search_equal_scores(s, score, (struct rank_span){rank, end});
@@ -112,7 +109,7 @@ static void search_mixed_scores(struct lex_search *s)
         }
         const struct bytes member = tree_key_member(element.key);
         if (!is_before_lex_bound(member, &s->low) && is_before_lex_bound(member, &s->high))
-            zset_add_span(s->spans, (struct rank_span){rank, rank + 1});
+            rank_spans_add(s->spans, (struct rank_span){rank, rank + 1});
         rank++;
     }
     tree_iter_close(&w);
@@ -127,7 +124,7 @@ void zset_find_lex_spans(const struct elements *set, struct bytes low, struct by
 
     if (count == 0 || s.low.infinite > 0 || s.high.infinite < 0) return;
     if (s.low.infinite < 0 && s.high.infinite > 0) {
-        zset_add_span(spans, (struct rank_span){0, count});
+        rank_spans_add(spans, (struct rank_span){0, count});
         return;
     }
     const uint64_t score = score_bits_at_rank(set, 0);

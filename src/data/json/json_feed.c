@@ -2,7 +2,6 @@
 /* Reports JSON documents in the change feed. See json_feed.h. */
 #include "data/json/json_feed.h"
 
-#include "base/check.h"
 #include "data/collection/elements.h"
 #include "data/feed/change.h"
 #include "data/json/path/path.h"

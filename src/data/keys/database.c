@@ -51,8 +51,7 @@ bool copy_target_parse_local(const struct command_call *call, struct copy_target
     enum error_code error = copy_target_parse(call->command, call->args, call->n_args, here, out);
 
     if (error == ERROR_NONE && out->database != here) error = ERROR_DB_OTHER;
-    if (error != ERROR_NONE) eval_reply_error(call, error);
-    return error == ERROR_NONE;
+    return eval_require_ok(call, error);
 }
 
 /* Replies with an error to a MOVE that a single shard has to evaluate, as in a script. A
@@ -73,8 +72,5 @@ void eval_select(const struct command_call *call)
     enum error_code error = database_parse_number(call->args[1], &database);
 
     if (error == ERROR_NONE && database != shard_database(call->view)) error = ERROR_DB_OTHER;
-    if (error == ERROR_NONE)
-        reply_ok(call->reply);
-    else
-        eval_reply_error(call, error);
+    if (eval_require_ok(call, error)) reply_ok(call->reply);
 }

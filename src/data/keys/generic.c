@@ -1,7 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Implements the commands that work on keys of any type: DEL, EXISTS, TYPE, the TTL
  * commands, RENAME, COPY, DBSIZE and the flushes. */
-#include "base/check.h"
 #include "base/text.h"
 #include "data/collection/bulk.h"
 #include "data/keys/database.h"
@@ -48,15 +47,6 @@ enum { OPTION_TEXT_MAX = 128 };
 
 enum { IF_NO_TTL = 1, IF_HAS_TTL = 2, IF_LATER = 4, IF_EARLIER = 8 };
 
-static void reply_unsupported_option(const struct command_call *call, struct bytes word)
-{
-    char text[OPTION_TEXT_MAX + 1] = {0};
-
-    for (size_t i = 0; i < word.len && i < OPTION_TEXT_MAX; i++)
-        text[i] = (char)word.at[i];
-    reply_errorf(call->reply, error_by_code(ERROR_OPTION)->text, text);
-}
-
 unsigned eval_parse_expire_condition(struct bytes word)
 {
     if (bytes_equal_nocase(word, "nx")) return IF_NO_TTL;
@@ -72,19 +62,16 @@ static bool parse_expire_conditions(const struct command_call *call, unsigned *f
         const unsigned condition = eval_parse_expire_condition(call->args[i]);
 
         if (condition == 0) {
-            reply_unsupported_option(call, call->args[i]);
+            char text[OPTION_TEXT_MAX + 1];
+
+            copy_to_str(text, sizeof text, call->args[i]);
+            reply_errorf(call->reply, error_by_code(ERROR_OPTION)->text, text);
             return false;
         }
         *flags |= condition;
     }
-    if ((*flags & IF_NO_TTL) && *flags != IF_NO_TTL) {
-        eval_reply_error(call, ERROR_NX_WITH);
-        return false;
-    }
-    if ((*flags & IF_LATER) && (*flags & IF_EARLIER)) {
-        eval_reply_error(call, ERROR_GT_WITH_LT);
-        return false;
-    }
+    if ((*flags & IF_NO_TTL) && *flags != IF_NO_TTL) return eval_fail(call, ERROR_NX_WITH);
+    if ((*flags & IF_LATER) && (*flags & IF_EARLIER)) return eval_fail(call, ERROR_GT_WITH_LT);
     return true;
 }
 
@@ -162,12 +149,10 @@ void eval_ttl(const struct command_call *call)
     const bool from_now = id == COMMAND_TTL || id == COMMAND_PTTL;
     struct item item;
 
-    if (!eval_lookup_key(call, call->args[1], &item)) {
-        reply_int(call->reply, -2);
-        return;
-    }
+    const bool found = eval_lookup_key(call, call->args[1], &item);
+
     if (item.expires_at_ms == 0) {
-        reply_int(call->reply, -1);
+        reply_int(call->reply, found ? -1 : -2);
         return;
     }
     const int64_t ms = from_now ? item.expires_at_ms - call->now.ms : item.expires_at_ms;

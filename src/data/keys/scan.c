@@ -12,11 +12,11 @@
 #include "data/caller.h"
 #include "data/collection/field_ttl.h"
 #include "data/eval.h"
+#include "data/scan_options.h"
 #include "data/type.h"
 #include "script/cache.h"
 
 enum {
-    SCAN_COUNT_DEFAULT = 10, /* Default for COUNT: keys examined per call. */
     /* One SCAN call stops once the keys that it has found take this many bytes. */
     FOUND_BYTES_MAX = 1 << 20,
     /* KEYS examines at most this multiple of the number of keys that one SCAN call may
@@ -26,8 +26,6 @@ enum {
     RANDOMKEY_SKIP_MAX = 16,
     WORK_PER_STEP = 16, /* Converts the steps of a walk to the units of coroutine_charge(). */
 };
-
-static_assert(SCAN_COUNT_DEFAULT > 0, "each call must make progress");
 
 static struct key_walk walk_from(uint64_t from)
 {
@@ -73,17 +71,11 @@ static bool may_return_key(const struct command_call *call, struct bytes key, ui
     return may_see;
 }
 
-struct scan_options {
-    uint64_t from;
-    uint64_t count;
-    bool has_pattern, has_type;
-    struct bytes pattern, type;
-};
-
 static bool matches_scan_filter(const struct scan_options *s, struct glob *glob, struct bytes key,
                                 const struct item *item)
 {
-    if (s->has_type && !bytes_equal_nocase(s->type, data_type_of(item->type)->name)) return false;
+    if (s->type != NULL && !bytes_equal_nocase(*s->type, data_type_of(item->type)->name))
+        return false;
     return !s->has_pattern || glob_matches_text(glob, key);
 }
 
@@ -95,14 +87,15 @@ static bool matches_scan_filter(const struct scan_options *s, struct glob *glob,
  *
  * Keys that the user may not access do not count toward COUNT. Otherwise a small COUNT
  * would return many empty pages, with a cursor for each such key. */
-static void scan_and_reply(const struct command_call *call, const struct scan_options *s)
+static void scan_and_reply(const struct command_call *call, uint64_t from,
+                           const struct scan_options *s)
 {
-    struct key_walk w = walk_from(s->from);
+    struct key_walk w = walk_from(from);
     struct buf found_buf = eval_scratch_buf(call);
     struct reply found = {&found_buf, call->reply->version};
     struct glob glob = glob_compile(found_buf.mem, s->pattern);
     uint64_t n_examined = 0, hidden = 0, n_found = 0;
-    uint64_t last = s->from >> SCAN_CURSOR_DROPPED_BITS;
+    uint64_t last = from >> SCAN_CURSOR_DROPPED_BITS;
     struct bytes key;
     struct item item;
     bool end = true;
@@ -141,56 +134,21 @@ static void scan_and_reply(const struct command_call *call, const struct scan_op
     buf_free(&found_buf);
 }
 
-static bool parse_scan_position(const struct command_call *call, uint64_t *out)
-{
-    int64_t v;
-
-    if (!parse_i64(call->args[1], &v) || v < 0) {
-        eval_reply_error(call, ERROR_CURSOR);
-        return false;
-    }
-    *out = (uint64_t)v;
-    return true;
-}
-
-static bool parse_scan_options(const struct command_call *call, struct scan_options *s)
-{
-    for (uint32_t i = 2; i < call->n_args; i += 2) {
-        const struct bytes word = call->args[i];
-        const bool has_value = i + 1 < call->n_args;
-
-        if (has_value && bytes_equal_nocase(word, "count")) {
-            int64_t count;
-            if (!eval_parse_int_arg(call, i + 1, &count)) return false;
-            if (count < 1) {
-                eval_reply_error(call, ERROR_SYNTAX);
-                return false;
-            }
-            s->count = (uint64_t)count;
-        } else if (has_value && bytes_equal_nocase(word, "match")) {
-            s->pattern = call->args[i + 1];
-            s->has_pattern = !bytes_equal(s->pattern, BYTES_OF("*"));
-        } else if (has_value && bytes_equal_nocase(word, "type")) {
-            s->type = call->args[i + 1];
-            s->has_type = true;
-        } else {
-            eval_reply_error(call, ERROR_SYNTAX);
-            return false;
-        }
-    }
-    return true;
-}
-
 /* Implements "SCAN position [MATCH pattern] [COUNT count] [TYPE type]" for one shard. The server
  * has already converted the client's cursor to a position in the shard's iteration order. */
 void eval_scan(const struct command_call *call)
 {
-    struct scan_options s = {.count = SCAN_COUNT_DEFAULT};
+    struct scan_options s = {0};
+    uint64_t from;
+    const enum error_code error = parse_nonnegative_i64(call->args[1], &from)
+                                      ? scan_options_parse(COMMAND_SCAN, call->args, call->n_args,
+                                                           &s)
+                                      : ERROR_CURSOR;
 
-    if (!parse_scan_position(call, &s.from) || !parse_scan_options(call, &s)) return;
+    if (!eval_require_ok(call, error)) return;
     if (s.count > call->scan_keys_max) s.count = call->scan_keys_max;
     if (s.count == 0) s.count = 1;
-    scan_and_reply(call, &s);
+    scan_and_reply(call, from, &s);
 }
 
 /* Replies to KEYS inside an EXEC. If the shard has too many keys to list in one event
@@ -278,8 +236,7 @@ void eval_randomkey(const struct command_call *call)
             continue;
         }
         if (!is_unexpired(call, &item) || !may_return_key(call, key, &steps)) continue;
-        picked.len = 0;
-        buf_put(&picked, key.at, key.len);
+        buf_set(&picked, key);
         found = true;
         if (left-- == 0) break;
     }

@@ -70,8 +70,7 @@ static bool encode_json_scalar(const struct command_call *call, struct bytes tex
         if (refusal == ERROR_NONE) json_node_encode(out, &value.root, order);
         json_value_free(&value);
     }
-    if (refusal != ERROR_NONE) eval_reply_error(call, refusal);
-    return refusal == ERROR_NONE;
+    return eval_require_ok(call, refusal);
 }
 
 static void replace_versions(const struct command_call *call, const struct effect *e)

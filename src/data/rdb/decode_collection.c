@@ -74,8 +74,7 @@ static bool handle_string(struct collection_decoder *w, struct bytes s)
     if (w->has_name) return type == ITEM_ZSET ? handle_score_text(w, s) : emit_hash_field(w, s, 0);
     /* Do not copy a name that is too long. Pass it to emit_element(), which reports the error. */
     if (s.len > ELEMENT_VALUE_MAX) return emit_element(w, &(struct rdb_element){.name = s});
-    w->name.len = 0;
-    buf_put(&w->name, s.at, s.len);
+    buf_set(&w->name, s);
     w->has_name = true;
     return true;
 }
@@ -84,7 +83,7 @@ static bool handle_integer(struct collection_decoder *w, int64_t v)
 {
     char text[I64_TEXT_MAX];
 
-    return handle_string(w, (struct bytes){(const uint8_t *)text, format_i64(text, v)});
+    return handle_string(w, format_i64_as_bytes(text, v));
 }
 
 static bool decode_next_string(struct collection_decoder *w)

@@ -2,7 +2,6 @@
 /* Writes the parts of a DUMP payload. dump.h describes the format. */
 #include "data/rdb/dump.h"
 
-#include "base/check.h"
 #include "data/collection/field_ttl.h"
 #include "data/type.h"
 
@@ -15,21 +14,17 @@ void dump_put_type(struct buf *out, enum item_type type)
 
 void dump_put_length(struct buf *out, uint64_t len)
 {
-    uint8_t bytes[sizeof len];
-
     if (len < LENGTH_6_BIT_LIMIT) {
         buf_put_u8(out, (uint8_t)len);
     } else if (len < LENGTH_14_BIT_LIMIT) {
         buf_put_u8(out, (uint8_t)(0x40 | len >> 8));
         buf_put_u8(out, (uint8_t)len);
     } else if (len <= UINT32_MAX) {
-        store_u32be(bytes, (uint32_t)len);
         buf_put_u8(out, 0x80);
-        buf_put(out, bytes, sizeof(uint32_t));
+        store_u32be(buf_extend(out, sizeof(uint32_t)), (uint32_t)len);
     } else {
-        store_u64be(bytes, len);
         buf_put_u8(out, 0x81);
-        buf_put(out, bytes, sizeof bytes);
+        store_u64be(buf_extend(out, sizeof len), len);
     }
 }
 

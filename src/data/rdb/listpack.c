@@ -119,7 +119,7 @@ bool listpack_open(struct listpack_reader *r, struct bytes pack)
 
 static bool format_number_item(struct listpack_reader *r, int64_t v, struct bytes *out)
 {
-    *out = (struct bytes){(const uint8_t *)r->number, format_i64(r->number, v)};
+    *out = format_i64_as_bytes(r->number, v);
     return true;
 }
 

@@ -147,8 +147,7 @@ static bool on_tree_element(struct rdb_decoder *r, struct bytes key, struct byte
 {
     struct payload_builder *b = r->ctx;
 
-    b->key.len = 0;
-    buf_put(&b->key, key.at, key.len);
+    buf_set(&b->key, key);
     return append_decoded_element(r, value);
 }
 

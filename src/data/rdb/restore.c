@@ -46,17 +46,8 @@ static bool dump_collection_payload(const struct command_call *call, enum item_t
     if (!elements_open(&e, call, call->args[1], type)) return false;
     const bool is_complete = data_type_of(type)->tree.dump(&e, max_bytes, out, footer_kind);
     elements_close(&e);
-    if (!is_complete)
-        eval_reply_error(call, max_bytes == free_bytes ? ERROR_REPLY_MEMORY : ERROR_REPLY_LONG);
-    return is_complete;
-}
-
-static bool check_reply_space(const struct command_call *call, uint64_t bytes)
-{
-    const enum error_code error = eval_check_reply_capacity(call, bytes);
-
-    if (error != ERROR_NONE) eval_reply_error(call, error);
-    return error == ERROR_NONE;
+    return is_complete ||
+           eval_fail(call, max_bytes == free_bytes ? ERROR_REPLY_MEMORY : ERROR_REPLY_LONG);
 }
 
 static bool dump_value_payload(const struct command_call *call, const struct item *item,
@@ -65,7 +56,7 @@ static bool dump_value_payload(const struct command_call *call, const struct ite
     if (!item_is_string(item->type))
         return dump_collection_payload(call, item->type, out, footer_kind);
     const uint64_t len = eval_string_len(call, item);
-    if (!check_reply_space(call, len)) return false;
+    if (!eval_require_reply_space(call, len)) return false;
     dump_put_type(out, ITEM_STRING);
     dump_put_length(out, len);
     eval_read_string_range(call, call->args[1], item, 0, len, out);
@@ -75,7 +66,7 @@ static bool dump_value_payload(const struct command_call *call, const struct ite
 void dump_reply_payload(const struct command_call *call, struct buf *payload,
                         enum rdb_kind footer_kind)
 {
-    if (!check_reply_space(call, payload->len + DUMP_FOOTER_BYTES)) return;
+    if (!eval_require_reply_space(call, payload->len + DUMP_FOOTER_BYTES)) return;
     dump_put_footer(payload, footer_kind, crc64_in_steps(buf_bytes(payload), payload->mem));
     eval_reply_bulk(call, buf_bytes(payload));
 }
@@ -178,19 +169,17 @@ bool restore_has_element(struct elements *e, uint64_t rank, struct bytes field, 
     struct tree_element element;
     struct tree_iter w;
     double score;
-    bool found;
 
     if (type_has_flag(e->type, TYPE_HAS_SCORES))
         return collection_find_score(&e->c, field, &score) && score == score_decode(value.at);
     if (!type_has_flag(e->type, TYPE_HAS_NAMES)) {
         if (rank >= elements_count(e)) return false;
-        tree_seek_rank(&w, &e->c.tree, rank);
-        found = tree_next(&w, &element);
+        element = elements_at_rank(e, rank, &w);
         tree_iter_close(&w);
-    } else {
-        found = tree_find(&e->c.tree, field, &element);
+    } else if (!tree_find(&e->c.tree, field, &element)) {
+        return false;
     }
-    if (!found || element.value.len != value.len) return false;
+    if (element.value.len != value.len) return false;
     e->field.len = 0;
     elements_read_value(e, &element, &e->field);
     return bytes_equal(buf_bytes(&e->field), value);

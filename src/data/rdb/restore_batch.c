@@ -87,13 +87,10 @@ enum error_code restore_small_batch(const struct command_call *call,
 static void renumber_after_list(const struct elements *list, struct decoded_payload *part)
 {
     struct cursor in = cursor_of(buf_bytes(&part->value));
-    struct tree_element last;
     struct bytes key, value;
     struct tree_iter w;
+    uint64_t position = load_u64be(elements_at_rank(list, elements_count(list) - 1, &w).key.at + 1);
 
-    tree_seek_rank(&w, &list->c.tree, elements_count(list));
-    check(tree_prev(&w, &last));
-    uint64_t position = load_u64be(last.key.at + 1);
     tree_iter_close(&w);
     while (get_blob(&in, &key) && get_blob(&in, &value))
         store_u64be(part->value.at + (key.at + 1 - part->value.at), ++position);

@@ -104,8 +104,7 @@ static void encode_count_as_string(struct node_writer *n)
     struct listpack pack = listpack_new(n->pack.bytes.mem);
     char text[I64_TEXT_MAX];
 
-    listpack_put_string(&pack,
-                        (struct bytes){(const uint8_t *)text, format_i64(text, n->n_entries)});
+    listpack_put_string(&pack, format_i64_as_bytes(text, n->n_entries));
     buf_put(&pack.bytes, n->pack.bytes.at + OLD_END, n->pack.bytes.len - OLD_END);
     buf_free(&n->pack.bytes);
     n->pack.bytes = pack.bytes;

@@ -113,10 +113,8 @@ static void append_common_members(struct elements *e, struct bytes payload, stru
 static void append_first_member(const struct elements *e, struct buf *all)
 {
     struct tree_iter w;
-    struct tree_element element;
+    const struct tree_element element = elements_at_rank(e, 0, &w);
 
-    tree_seek_rank(&w, &e->c.tree, 0);
-    check(tree_next(&w, &element));
     if (e->type == ITEM_SET)
         buf_put_blob(all, tree_key_member(element.key));
     else

@@ -4,7 +4,6 @@
 #include "data/script/function.h"
 
 #include "base/glob/glob.h"
-#include "base/text.h"
 #include "data/eval.h"
 #include "data/rdb/dump.h"
 #include "data/rdb/file_writer.h"
@@ -85,17 +84,6 @@ static void reply_library(struct reply *r, const struct function_library *l, boo
     reply_bulk(r, l->code);
 }
 
-/* Returns whether all libraries fit in the reply, and replies with an error if not.
- * Without this check, one MULTI could build a huge reply by requesting all the code many
- * times. */
-static bool check_libraries_fit_reply(const struct command_call *call)
-{
-    const enum error_code error = eval_check_reply_capacity(call, call->scripts->functions.bytes);
-
-    if (error != ERROR_NONE) eval_reply_error(call, error);
-    return error == ERROR_NONE;
-}
-
 void eval_function_list(const struct command_call *call)
 {
     const struct library_set *set = &call->scripts->functions;
@@ -104,7 +92,9 @@ void eval_function_list(const struct command_call *call)
     struct function_list_options o = {0};
     uint32_t n = 0;
 
-    if (!parse_function_list_options(call, &o) || !check_libraries_fit_reply(call)) return;
+    /* One MULTI could otherwise build a huge reply by requesting all the code many times. */
+    if (!parse_function_list_options(call, &o) || !eval_require_reply_space(call, set->bytes))
+        return;
     const struct bytes pattern = copy_lowercase(&pattern_buf,
                                                 o.pattern != NULL ? *o.pattern : BYTES_OF("*"));
     struct glob glob = glob_compile(pattern_buf.mem, pattern);
@@ -167,10 +157,9 @@ void eval_function_dump(const struct command_call *call)
     const struct library_set *set = &call->scripts->functions;
     struct buf out = eval_scratch_buf(call);
 
-    if (!check_libraries_fit_reply(call)) return;
-    for (uint32_t i = 0; i < set->n; i++) {
+    if (!eval_require_reply_space(call, set->bytes)) return;
+    for (uint32_t i = 0; i < set->n; i++)
         rdb_put_function(&out, set->libraries[i]->code);
-    }
     dump_put_footer(&out, KIND_STRING, crc64(0, buf_bytes(&out)));
     reply_bulk(call->reply, buf_bytes(&out));
     buf_free(&out);

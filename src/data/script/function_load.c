@@ -319,8 +319,7 @@ bool function_names_are_unused(struct cursor functions, const struct library_set
 
     while (function_decode_next(&functions, &f)) {
         if (!library_set_find_function(set, f.name, &other)) continue;
-        buf_putf(why, "Function %.*s already exists", (int)other.name.len,
-                 (const char *)other.name.at);
+        buf_putf(why, "Function %.*s already exists", BYTES_ARGS(other.name));
         return false;
     }
     return true;

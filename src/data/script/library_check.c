@@ -37,8 +37,7 @@ static bool check_existing_library(struct library_check *c, const struct functio
 
     if (same_name == NULL) return library_check_add(c, old->code, why);
     if (replaces || bytes_equal(same_name->code, old->code)) return true;
-    buf_putf(why, "library '%.*s' already exists with different code", (int)old->name.len,
-             (const char *)old->name.at);
+    buf_putf(why, "library '%.*s' already exists with different code", BYTES_ARGS(old->name));
     return false;
 }
 

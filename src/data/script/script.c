@@ -44,7 +44,7 @@ static int on_script_error(lua_State *L)
     if (lua_isstring(L, -1)) text = lua_tostring(L, -1);
     r->error.len = 0;
     buf_putf(&r->error, "%s%.*s script: %.*s, on @%s:%d.", code, ERROR_MAX,
-             text != NULL ? text : luaL_typename(L, 1), (int)r->name.len, (const char *)r->name.at,
+             text != NULL ? text : luaL_typename(L, 1), BYTES_ARGS(r->name),
              command_is_fcall(r->call->command) ? FUNCTION_CHUNK_NAME : SCRIPT_NAME,
              at.currentline);
     return 1;
@@ -103,12 +103,12 @@ static void reply_with_failure(struct script_run *r)
                      r->abort_error != ERROR_NONE
                          ? error_by_code(r->abort_error)->text
                          : "ERR the script was stopped, and nothing is applied",
-                     (int)why.len, (const char *)why.at);
+                     BYTES_ARGS(why));
     } else {
         if (IS_MUTANT(call->view->mutant, script_undone)) *call->aborted = true;
         /* on_script_error() normally formats the error text. The text is empty if Lua ran out of
          * memory before on_script_error() could run. */
-        if (r->error.len == 0) buf_putf(&r->error, "ERR %.*s", (int)why.len, (const char *)why.at);
+        if (r->error.len == 0) buf_putf(&r->error, "ERR %.*s", BYTES_ARGS(why));
         buf_put_u8(&r->error, 0);
         reply_error(call->reply, (const char *)r->error.at);
     }
@@ -148,15 +148,6 @@ static void run_script(struct script_run *r, struct bytes name, struct sandbox *
 
 /* ---- Commands ---- */
 
-uint32_t next_key_of_script(uint32_t after, const struct bytes *args, uint32_t n_args)
-{
-    const uint32_t at = after == 0 ? FIRST_KEY : after + 1;
-    int64_t n;
-
-    if (!parse_i64(args[2], &n) || n <= 0 || n > (int64_t)n_args - FIRST_KEY) return 0;
-    return at < FIRST_KEY + (uint64_t)n ? at : 0;
-}
-
 static struct script *compile_and_cache_script(const struct command_call *call, struct bytes text)
 {
     struct buf why = eval_scratch_buf(call);
@@ -167,8 +158,7 @@ static struct script *compile_and_cache_script(const struct command_call *call, 
 
     if (script == NULL)
         reply_errorf(call->reply, "ERR %s%.*s",
-                     is_lua ? "Error compiling script (new function): " : "", (int)why.len,
-                     (const char *)why.at);
+                     is_lua ? "Error compiling script (new function): " : "", BYTES_ARGS(why));
     buf_free(&why);
     return script;
 }
@@ -180,10 +170,8 @@ static bool parse_script_keys_and_args(const struct command_call *call, struct s
     int64_t n;
 
     if (!eval_parse_int_arg(call, 2, &n)) return false;
-    if (n < 0 || n > (int64_t)call->n_args - FIRST_KEY) {
-        eval_reply_error(call, n < 0 ? ERROR_NUMKEYS_BELOW : ERROR_NUMKEYS);
-        return false;
-    }
+    if (n < 0 || n > (int64_t)call->n_args - FIRST_KEY)
+        return eval_fail(call, n < 0 ? ERROR_NUMKEYS_BELOW : ERROR_NUMKEYS);
     *r = (struct script_run){
         .call = call,
         .keys = call->args + FIRST_KEY,
@@ -276,7 +264,7 @@ void eval_fcall(const struct command_call *call)
     /* The library failed to load. That happens if a different sennit version accepted the
      * library in FUNCTION LOAD, but this version cannot load it. */
     else
-        reply_errorf(call->reply, "ERR %.*s", (int)why.len, (const char *)why.at);
+        reply_errorf(call->reply, "ERR %.*s", BYTES_ARGS(why));
     buf_free(&why);
     if (has_waited_late(&r) && library_set_find_function(&call->scripts->functions, r.name, &f))
         f.library->awaits_memory = true;

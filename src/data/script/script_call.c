@@ -280,7 +280,7 @@ static bool is_denied_by_acl(struct script_run *r, const struct command *c,
     const bool denied = !caller->may_run(caller, c, args, n_args, &why);
     if (denied)
         reply_errorf(&(struct reply){&r->last_reply, 2}, "ERR ACL failure in script: %.*s",
-                     (int)why.len, (const char *)why.at);
+                     BYTES_ARGS(why));
     buf_free(&why);
     return denied;
 }
@@ -329,8 +329,7 @@ static void call_command_from_lua(lua_State *L, struct script_run *r)
     if (error != ERROR_NONE) {
         struct reply reply = {&r->last_reply, 2};
         if (error == ERROR_LUA_BLOCK)
-            reply_errorf(&reply, error_by_code(error)->text, (int)args[0].len,
-                         (const char *)args[0].at);
+            reply_errorf(&reply, error_by_code(error)->text, BYTES_ARGS(args[0]));
         else
             reply_error(&reply, error_by_code(error)->text);
         return;

@@ -6,10 +6,10 @@
  * sufficient, and this file turns the shard's partial replies into the replies of
  * Redis. */
 #include "base/text.h"
+#include "data/scan_options.h"
 #include "data/script/script.h"
 
 enum {
-    SCAN_DEFAULT_COUNT = 10,
     /* Lua instructions charged to the script's limit for each key that KEYS or SCAN
      * examines. */
     STEPS_PER_KEY = 4,
@@ -31,29 +31,18 @@ struct key_listing {
     uint64_t n_found; /* Number of keys in script_run.matched_keys. */
 };
 
-/* Reads the arguments of SCAN.  Returns the error if one is invalid. */
+/* Reads the arguments of SCAN. Returns the error if one is invalid. */
 static enum error_code parse_scan_args(const struct command_call *call, struct key_listing *l)
 {
-    int64_t n;
+    struct scan_options o;
+    const enum error_code error = scan_options_parse(COMMAND_SCAN, call->args, call->n_args, &o);
 
-    if (!parse_i64(call->args[1], &n) || n < 0) return ERROR_CURSOR;
-    l->from = ((uint64_t)n & CURSOR_MASK) << SCAN_CURSOR_DROPPED_BITS;
-    l->count = SCAN_DEFAULT_COUNT;
-    for (uint32_t i = 2; i < call->n_args; i += 2) {
-        if (i + 1 == call->n_args) return ERROR_SYNTAX;
-        if (bytes_equal_nocase(call->args[i], "count")) {
-            if (!parse_i64(call->args[i + 1], &n)) return ERROR_NOT_INT;
-            if (n < 1) return ERROR_SYNTAX;
-            l->count = (uint64_t)n;
-        } else if (bytes_equal_nocase(call->args[i], "match")) {
-            l->glob = call->args[i + 1];
-        } else if (bytes_equal_nocase(call->args[i], "type")) {
-            l->type = &call->args[i + 1];
-        } else {
-            return ERROR_SYNTAX;
-        }
-    }
-    return ERROR_NONE;
+    if (!parse_nonnegative_i64(call->args[1], &l->from)) return ERROR_CURSOR;
+    l->from = (l->from & CURSOR_MASK) << SCAN_CURSOR_DROPPED_BITS;
+    l->count = o.count;
+    l->type = o.type;
+    if (o.has_pattern) l->glob = o.pattern;
+    return error;
 }
 
 /* Examines the next `count` keys of the shard, and appends the matches to r->matched_keys.
@@ -63,8 +52,8 @@ static bool scan_key_batch(struct script_run *r, const struct command_call *call
 {
     char from_text[I64_TEXT_MAX], count_text[I64_TEXT_MAX];
     const struct bytes args[] = {
-        BYTES_OF("SCAN"),  {(const uint8_t *)from_text, format_i64(from_text, (int64_t)l->from)},
-        BYTES_OF("COUNT"), {(const uint8_t *)count_text, format_i64(count_text, (int64_t)count)},
+        BYTES_OF("SCAN"),  format_i64_as_bytes(from_text, (int64_t)l->from),
+        BYTES_OF("COUNT"), format_i64_as_bytes(count_text, (int64_t)count),
         BYTES_OF("MATCH"), l->glob,
         BYTES_OF("TYPE"),  l->type != NULL ? *l->type : BYTES_OF(""),
     };

@@ -55,11 +55,6 @@ static struct bytes encode_head_effect(struct stream *s)
     return stream_head_encode(&s->value, &head);
 }
 
-void stream_put_head(struct stream *s)
-{
-    stream_put_element(s, &(struct stream_key){.part = PART_HEAD}, encode_head_effect(s));
-}
-
 void stream_remove_id_args(struct stream *s, struct stream_key scope, uint32_t at)
 {
     const struct command_call *call = s->call;
@@ -105,7 +100,6 @@ bool stream_has_element(struct elements *e, uint64_t rank, struct bytes field, s
 
 bool stream_copy_to_result(struct result_set *g, struct bytes key, enum item_type type)
 {
-    static const uint8_t head[] = {PART_HEAD};
     struct tree_element element;
     struct tree_iter w;
     struct stream s;
@@ -119,7 +113,7 @@ bool stream_copy_to_result(struct result_set *g, struct bytes key, enum item_typ
             result_set_add(g, element.key, element_to_effect_value(&s.e, part, &element, &s.value));
     }
     tree_iter_close(&w);
-    result_set_add(g, (struct bytes){head, sizeof head}, encode_head_effect(&s));
+    result_set_add(g, STREAM_HEAD_FIELD, encode_head_effect(&s));
     stream_close(&s);
     return true;
 }
@@ -142,13 +136,13 @@ struct trim_options {
 static bool parse_trim_threshold(const struct command_call *call, uint32_t *at,
                                  struct trim_options *t)
 {
-    if (t->by != TRIM_NONE) return stream_reply_error(call, ERROR_X_TRIM_BOTH);
+    if (t->by != TRIM_NONE) return eval_fail(call, ERROR_X_TRIM_BOTH);
     t->by = bytes_equal_nocase(call->args[(*at)++], "maxlen") ? TRIM_MAXLEN : TRIM_MINID;
     t->approximate = stream_is_option(call, *at, "~");
     *at += t->approximate || stream_is_option(call, *at, "=");
     if (t->by == TRIM_MINID) return stream_parse_id_arg(call, *at, &t->id);
     return eval_parse_int_arg(call, *at, &t->length) &&
-           (t->length >= 0 || stream_reply_error(call, ERROR_X_MAXLEN));
+           (t->length >= 0 || eval_fail(call, ERROR_X_MAXLEN));
 }
 
 /* Parses the trimming options, and advances *at to the first other argument. */
@@ -160,7 +154,7 @@ static bool parse_trim_options(const struct command_call *call, uint32_t *at,
             if (!parse_trim_threshold(call, at, t)) return false;
         } else if (stream_is_option(call, *at, "limit")) {
             if (!eval_parse_int_arg(call, ++*at, &t->limit)) return false;
-            if (t->limit < 0) return stream_reply_error(call, ERROR_X_LIMIT);
+            if (t->limit < 0) return eval_fail(call, ERROR_X_LIMIT);
             t->has_limit = true;
         } else if (*at == call->n_args || t->policy != REFERENCES_UNSPECIFIED ||
                    (t->policy = stream_parse_reference_policy(call->args[*at])) ==
@@ -172,10 +166,10 @@ static bool parse_trim_options(const struct command_call *call, uint32_t *at,
 
 static bool check_trim_options(const struct command_call *call, const struct trim_options *t)
 {
-    if (t->by == TRIM_NONE && t->limit > 0) return stream_reply_error(call, ERROR_X_LIMIT_ALONE);
+    if (t->by == TRIM_NONE && t->limit > 0) return eval_fail(call, ERROR_X_LIMIT_ALONE);
     if (t->by == TRIM_NONE && call->command->id == COMMAND_XTRIM)
-        return stream_reply_error(call, ERROR_X_TRIM_NONE);
-    return !t->has_limit || t->approximate || stream_reply_error(call, ERROR_X_LIMIT_EXACT);
+        return eval_fail(call, ERROR_X_TRIM_NONE);
+    return !t->has_limit || t->approximate || eval_fail(call, ERROR_X_LIMIT_EXACT);
 }
 
 static uint64_t count_excess_entries(struct stream *s, const struct trim_options *t)
@@ -304,8 +298,7 @@ static bool parse_xadd_args(const struct command_call *call, struct xadd_options
         if (at == call->n_args || !bytes_equal_nocase(call->args[at], "nomkstream")) break;
         a->must_exist = true;
     }
-    if (at < call->n_args && !parse_xadd_id(call->args[at], a))
-        return stream_reply_error(call, ERROR_X_ID);
+    if (at < call->n_args && !parse_xadd_id(call->args[at], a)) return eval_fail(call, ERROR_X_ID);
     if (!check_trim_options(call, &a->trim)) return false;
     a->fields_at = ++at;
     if (at >= call->n_args || (call->n_args - at) % 2 != 0) {
@@ -313,15 +306,15 @@ static bool parse_xadd_args(const struct command_call *call, struct xadd_options
         return false;
     }
     if (a->id_form == ID_EXPLICIT && stream_id_equal(a->id, STREAM_ID_MIN))
-        return stream_reply_error(call, ERROR_X_ID_ZERO);
+        return eval_fail(call, ERROR_X_ID_ZERO);
     for (; at < call->n_args; at++)
         bytes += call->args[at].len + FRAME_BYTES;
     if (call->is_multi_master && bytes > CRDT_COLLECTION_ELEMENT_MAX)
-        return stream_reply_error(call, ERROR_MANY_VALUE);
+        return eval_fail(call, ERROR_MANY_VALUE);
     if (a->id_form != ID_AUTO) usage_record(call->usage, call->command->id, USAGE_EXPLICIT_ID);
     if (call->strict && !call->is_import && a->id_form != ID_AUTO)
-        return stream_reply_error(call, ERROR_STRICT_ID);
-    return bytes <= ELEMENT_VALUE_MAX || stream_reply_error(call, ERROR_X_ENTRY_LONG);
+        return eval_fail(call, ERROR_STRICT_ID);
+    return bytes <= ELEMENT_VALUE_MAX || eval_fail(call, ERROR_X_ENTRY_LONG);
 }
 
 /* Raises `id` to the next ID that no other writer of a MODE multi shard generates. The low bits of
@@ -355,15 +348,14 @@ static bool choose_entry_id(const struct stream *s, struct xadd_options *a)
     struct stream_id min_id = s->head.last_id;
 
     if (needs_own_id) view->multi_master->raise_to_last_id(view->ctx, s->e.key, &min_id);
-    if (!stream_id_increment(&min_id)) return stream_reply_error(s->call, ERROR_X_EXHAUSTED);
+    if (!stream_id_increment(&min_id)) return eval_fail(s->call, ERROR_X_EXHAUSTED);
     if (a->id_form == ID_AUTO && s->call->now.ms > 0) a->id.ms = (uint64_t)s->call->now.ms;
     if (stream_id_less(a->id, min_id)) {
         if (a->id_form == ID_EXPLICIT || (a->id_form == ID_AUTO_SEQ && a->id.ms != min_id.ms))
-            return stream_reply_error(s->call, ERROR_X_ID_BACK);
+            return eval_fail(s->call, ERROR_X_ID_BACK);
         a->id = min_id;
     }
-    return !needs_own_id || raise_to_own_id(view, &a->id) ||
-           stream_reply_error(s->call, ERROR_X_EXHAUSTED);
+    return !needs_own_id || raise_to_own_id(view, &a->id) || eval_fail(s->call, ERROR_X_EXHAUSTED);
 }
 
 static struct bytes encode_field_args(struct stream *s, uint32_t at)
@@ -430,7 +422,7 @@ static bool parse_xrange_args(const struct command_call *call, struct stream_ran
         !stream_parse_range_arg(call, range->backwards ? 2 : 3, true, &range->to))
         return false;
     for (uint32_t i = 4; i < call->n_args; i += 2) {
-        if (!stream_is_option(call, i, "count")) return stream_reply_error(call, ERROR_SYNTAX);
+        if (!stream_is_option(call, i, "count")) return eval_fail(call, ERROR_SYNTAX);
         if (!eval_parse_int_arg(call, i + 1, &count)) return false;
     }
     range->max_entries = count > 0 ? (uint64_t)count : 0;
@@ -466,13 +458,13 @@ static bool parse_xsetid_args(const struct command_call *call, struct xsetid_opt
     for (uint32_t i = 3; i < call->n_args; i += 2) {
         if (stream_is_option(call, i, "entriesadded")) {
             if (!eval_parse_int_arg(call, i + 1, &o->entries_added)) return false;
-            if (o->entries_added < 0) return stream_reply_error(call, ERROR_X_ADDED);
+            if (o->entries_added < 0) return eval_fail(call, ERROR_X_ADDED);
         } else if (stream_is_option(call, i, "maxdeletedid")) {
             if (!stream_parse_id_arg(call, i + 1, &o->max_deleted_id)) return false;
             if (stream_id_less(o->last_id, o->max_deleted_id))
-                return stream_reply_error(call, ERROR_X_SET_GIVEN);
+                return eval_fail(call, ERROR_X_SET_GIVEN);
         } else {
-            return stream_reply_error(call, ERROR_SYNTAX);
+            return eval_fail(call, ERROR_SYNTAX);
         }
     }
     return true;
@@ -480,13 +472,13 @@ static bool parse_xsetid_args(const struct command_call *call, struct xsetid_opt
 
 static bool check_xsetid(const struct stream *s, const struct xsetid_options *o)
 {
-    if (!stream_exists(s)) return stream_reply_error(s->call, ERROR_NO_SUCH_KEY);
+    if (!stream_exists(s)) return eval_fail(s->call, ERROR_NO_SUCH_KEY);
     if (stream_id_less(o->last_id, s->head.max_deleted_id))
-        return stream_reply_error(s->call, ERROR_X_SET_DELETED);
+        return eval_fail(s->call, ERROR_X_SET_DELETED);
     if (stream_id_less(o->last_id, stream_last_id(s->tree, STREAM_ENTRIES)))
-        return stream_reply_error(s->call, ERROR_X_SET_BACK);
+        return eval_fail(s->call, ERROR_X_SET_BACK);
     return o->entries_added == STREAM_UNKNOWN || (uint64_t)o->entries_added >= s->head.length ||
-           stream_reply_error(s->call, ERROR_X_SET_ADDED);
+           eval_fail(s->call, ERROR_X_SET_ADDED);
 }
 
 void eval_xsetid(const struct command_call *call)
@@ -500,7 +492,7 @@ void eval_xsetid(const struct command_call *call)
         if (o.entries_added != STREAM_UNKNOWN) s.head.entries_added = (uint64_t)o.entries_added;
         if (!stream_id_equal(o.max_deleted_id, STREAM_ID_MIN))
             s.head.max_deleted_id = o.max_deleted_id;
-        stream_put_head(&s);
+        stream_put_element(&s, &(struct stream_key){.part = PART_HEAD}, encode_head_effect(&s));
         reply_ok(call->reply);
     }
     stream_close(&s);

@@ -44,9 +44,6 @@ bool stream_exists(const struct stream *s);
 void stream_put_element(struct stream *s, const struct stream_key *key, struct bytes value);
 /* Removes an entry, group, consumer or pending entry, and returns whether it existed. */
 bool stream_remove_element(struct stream *s, const struct stream_key *key);
-/* Emits the effect that stores the stream's last ID, greatest deleted ID and count of
- * entries ever added. The values are taken from s->head. */
-void stream_put_head(struct stream *s);
 /* Implements XDEL and XACK. Removes the IDs in the arguments from index `at` on, and
  * replies with the number removed. `scope` selects what to remove: the stream's entries,
  * or a consumer group's pending entries. */
@@ -89,8 +86,6 @@ uint64_t stream_count_servable(const struct command_call *call, const struct wai
                                bool has_waited);
 
 /* ---- Arguments ---- */
-/* Replies with the error `error` and returns false. */
-bool stream_reply_error(const struct command_call *call, enum error_code error);
 /* Replies that the subcommand of `container` is unknown or has wrong arguments, and
  * returns false. */
 bool stream_reply_subcommand_error(const struct command_call *call, const char *container);

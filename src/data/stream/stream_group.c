@@ -36,8 +36,7 @@ bool stream_require_group(struct stream *s, struct bytes name, enum error_code e
     const struct bytes second = error == ERROR_X_NO_GROUP ? s->e.key : name;
 
     if (stream_select_group(s, name)) return true;
-    reply_errorf(s->call->reply, error_by_code(error)->text, (int)first.len, (const char *)first.at,
-                 (int)second.len, (const char *)second.at);
+    reply_errorf(s->call->reply, error_by_code(error)->text, BYTES_ARGS(first), BYTES_ARGS(second));
     return false;
 }
 
@@ -107,7 +106,7 @@ static bool parse_xgroup_options(const struct command_call *call, struct xgroup_
             o->mkstream = true;
         } else if (stream_is_option(call, i, "entriesread")) {
             if (!eval_parse_int_arg(call, ++i, &o->entries_read)) return false;
-            if (o->entries_read < STREAM_UNKNOWN) return stream_reply_error(call, ERROR_X_READ);
+            if (o->entries_read < STREAM_UNKNOWN) return eval_fail(call, ERROR_X_READ);
         } else {
             return stream_reply_subcommand_error(call, "XGROUP");
         }
@@ -155,8 +154,7 @@ static bool check_scope_removal(const struct stream *s, const struct stream_key 
     const uint64_t n = stream_count_in_scope(s->tree, scope) + n_others;
     const struct bulk_size size = {
         n, n * (scope->group.len + ID_BYTES_MAX) + n_others * STREAM_NAME_MAX, true};
-    const enum error_code error = bulk_check_limits(s->call, s->e.key, size);
-    return error == ERROR_NONE || eval_fail(s->call, error);
+    return eval_require_ok(s->call, bulk_check_limits(s->call, s->e.key, size));
 }
 
 static void xgroup_destroy(struct stream *s)

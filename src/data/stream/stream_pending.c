@@ -108,12 +108,12 @@ static bool parse_xpending_filter(const struct command_call *call, struct xpendi
 {
     uint32_t at = 3;
 
-    if (call->n_args < 6 || call->n_args > 9) return stream_reply_error(call, ERROR_SYNTAX);
+    if (call->n_args < 6 || call->n_args > 9) return eval_fail(call, ERROR_SYNTAX);
     if (stream_is_option(call, at, "idle")) {
         if (!eval_parse_int_arg(call, at + 1, &f->min_idle_ms)) return false;
         at += 2;
     }
-    if (at + 3 > call->n_args) return stream_reply_error(call, ERROR_SYNTAX);
+    if (at + 3 > call->n_args) return eval_fail(call, ERROR_SYNTAX);
     if (at + 3 < call->n_args) f->consumer = &call->args[at + 3];
     return eval_parse_int_arg(call, at + 2, &f->count) &&
            stream_parse_range_arg(call, at, false, &f->from) &&
@@ -260,8 +260,7 @@ static bool parse_xclaim_options(const struct command_call *call, uint32_t at,
         } else if (stream_is_option(call, at, "lastid")) {
             ok = stream_parse_id_arg(call, ++at, &c->last_id);
         } else {
-            reply_errorf(call->reply, error_by_code(ERROR_X_CLAIM_OPTION)->text, (int)word.len,
-                         (const char *)word.at);
+            reply_errorf(call->reply, error_by_code(ERROR_X_CLAIM_OPTION)->text, BYTES_ARGS(word));
             ok = false;
         }
     }
@@ -306,10 +305,10 @@ static bool parse_xautoclaim_options(const struct command_call *call, struct xcl
         if (bytes_equal_nocase(call->args[i], "justid"))
             c->just_id = true;
         else if (!stream_is_option(call, i, "count"))
-            return stream_reply_error(call, ERROR_SYNTAX);
+            return eval_fail(call, ERROR_SYNTAX);
         else if (!parse_i64(call->args[++i], &count) || count < 1 ||
                  count > INT64_MAX / (int64_t)sizeof(struct stream_id))
-            return stream_reply_error(call, ERROR_X_COUNT);
+            return eval_fail(call, ERROR_X_COUNT);
     }
     *max_entries = count < STREAM_DELIVERIES_MAX ? (uint64_t)count : STREAM_DELIVERIES_MAX;
     return true;

@@ -43,10 +43,10 @@ static bool parse_block_timeout(struct xread_state *r, uint32_t at)
     int64_t until_ms;
 
     r->blocks = true;
-    if (!parse_i64(call->args[at], &r->timeout_ms)) return stream_reply_error(call, ERROR_X_BLOCK);
-    if (r->timeout_ms < 0) return stream_reply_error(call, ERROR_TIMEOUT_BELOW);
+    if (!parse_i64(call->args[at], &r->timeout_ms)) return eval_fail(call, ERROR_X_BLOCK);
+    if (r->timeout_ms < 0) return eval_fail(call, ERROR_TIMEOUT_BELOW);
     return !__builtin_add_overflow(r->timeout_ms, call->now.ms, &until_ms) ||
-           stream_reply_error(call, ERROR_TIMEOUT_RANGE);
+           eval_fail(call, ERROR_TIMEOUT_RANGE);
 }
 
 /* Locates the keys and IDs after the word STREAMS, which is argument `at`. Returns false
@@ -63,9 +63,9 @@ static bool parse_streams_args(struct xread_state *r, uint32_t at)
         return false;
     }
     if (next_key_of_xread(0, call->args, call->n_args) != r->keys_at)
-        return stream_reply_error(call, ERROR_SYNTAX);
+        return eval_fail(call, ERROR_SYNTAX);
     if (!r->is_xreadgroup) return true;
-    if (r->group_at == 0) return stream_reply_error(call, ERROR_X_GROUP_MISSING);
+    if (r->group_at == 0) return eval_fail(call, ERROR_X_GROUP_MISSING);
     return stream_check_name_arg(call, r->group_at + 1);
 }
 
@@ -81,14 +81,14 @@ static bool parse_xread_options(struct xread_state *r)
         } else if (stream_is_option(call, i, "count")) {
             if (!eval_parse_int_arg(call, ++i, &count)) return false;
         } else if (i + 2 < call->n_args && stream_is_option(call, i, "group")) {
-            if (!r->is_xreadgroup) return stream_reply_error(call, ERROR_X_GROUP_OPTION);
+            if (!r->is_xreadgroup) return eval_fail(call, ERROR_X_GROUP_OPTION);
             r->group_at = i + 1;
             i += 2;
         } else if (i < call->n_args && bytes_equal_nocase(call->args[i], "noack")) {
-            if (!r->is_xreadgroup) return stream_reply_error(call, ERROR_X_NOACK_OPTION);
+            if (!r->is_xreadgroup) return eval_fail(call, ERROR_X_NOACK_OPTION);
             r->no_ack = true;
         } else {
-            return stream_reply_error(call, ERROR_SYNTAX);
+            return eval_fail(call, ERROR_SYNTAX);
         }
     }
     r->max_entries = count > 0 ? (uint64_t)count : UINT64_MAX;
@@ -123,15 +123,15 @@ static bool parse_start_id(const struct xread_state *r, struct stream *s, uint32
         return false;
     if (bytes_equal(call->args[at], BYTES_OF("$"))) {
         *after = s->head.last_id;
-        return !r->is_xreadgroup || stream_reply_error(call, ERROR_X_ID_LAST);
+        return !r->is_xreadgroup || eval_fail(call, ERROR_X_ID_LAST);
     }
     if (is_last_entry_id(call->args[at])) {
         *after = before_last_entry(s);
-        return !r->is_xreadgroup || stream_reply_error(call, ERROR_X_ID_PLUS);
+        return !r->is_xreadgroup || eval_fail(call, ERROR_X_ID_PLUS);
     }
     if (bytes_equal(call->args[at], BYTES_OF(">"))) {
         *after = STREAM_ID_MAX;
-        return r->is_xreadgroup || stream_reply_error(call, ERROR_X_ID_NEW);
+        return r->is_xreadgroup || eval_fail(call, ERROR_X_ID_NEW);
     }
     return stream_parse_id_arg(call, at, after);
 }
@@ -159,25 +159,10 @@ static void advance_group(struct stream *s, struct stream_id first, struct strea
     g->last_delivered_id = id;
 }
 
-/* Advances `key` to the next stream element of the same kind, such as the next entry or
- * the same consumer's next pending entry. Returns false if there is none. */
-static bool next_in_scope(const struct stream *s, struct stream_key *key, struct tree_element *out)
-{
-    struct stream_walk w;
-
-    stream_seek_after(&w, s->tree, key);
-    const bool found = stream_walk_next(&w);
-    if (found) {
-        key->id = w.key.id;
-        *out = w.element;
-    }
-    stream_walk_end(&w);
-    return found;
-}
-
-/* Advances `key` to the next entry that `group` has not passed. Returns false if there is none. */
-static bool next_new_entry(const struct stream *s, const struct stream_group *group,
-                           struct stream_key *key, struct tree_element *out)
+/* Advances `key` to the next element of its scope. Skips the entries that `group` has passed,
+ * unless `group` is NULL. Returns false if there is no such element. */
+static bool next_in_scope(const struct stream *s, const struct stream_group *group,
+                          struct stream_key *key, struct tree_element *out)
 {
     struct stream_walk w;
     bool found;
@@ -185,7 +170,7 @@ static bool next_new_entry(const struct stream *s, const struct stream_group *gr
     stream_seek_after(&w, s->tree, key);
     do {
         found = stream_walk_next(&w);
-    } while (found && stream_group_has_passed(s, group, w.key.id, &w.element));
+    } while (found && group != NULL && stream_group_has_passed(s, group, w.key.id, &w.element));
     if (found) {
         key->id = w.key.id;
         *out = w.element;
@@ -207,7 +192,7 @@ static uint64_t deliver_new_entries(const struct xread_state *r, struct stream *
 
     buf_put(&position, before.position.at, before.position.len);
     before.position = buf_bytes(&position);
-    for (; n < r->max_entries && next_new_entry(s, &before, &key, &entry) &&
+    for (; n < r->max_entries && next_in_scope(s, &before, &key, &entry) &&
            stream_reply_entry(s, key.id, &entry);
          n++) {
         advance_group(s, first, key.id);
@@ -226,7 +211,8 @@ static uint64_t redeliver_pending_entries(const struct xread_state *r, struct st
     struct tree_element entry;
     uint64_t n = 0;
 
-    for (; n < r->max_entries && next_in_scope(s, &owned, &entry) && stream_check_reply_space(s, 0);
+    for (; n < r->max_entries && next_in_scope(s, NULL, &owned, &entry) &&
+           stream_check_reply_space(s, 0);
          n++) {
         const struct stream_key key = {.part = PART_ENTRIES, .id = owned.id};
         if (!stream_find_element(s->tree, &key, &entry)) {

@@ -99,7 +99,7 @@ static bool check_removal_size(const struct stream *s, uint64_t n, uint64_t name
     const enum error_code error = n <= FEW_EFFECTS ? ERROR_NONE
                                                    : bulk_check_limits(s->call, s->e.key, size);
 
-    return error == ERROR_NONE || eval_fail(s->call, error);
+    return eval_require_ok(s->call, error);
 }
 
 /* ---- XDELEX and XACKDEL ---- */
@@ -156,6 +156,12 @@ static void delete_entries(struct stream *s, const struct delete_options *o)
     struct group_list groups = {.names = eval_scratch_buf(call)};
     struct stream_id id;
 
+    if (o->acknowledges ? !stream_select_group(s, call->args[2]) : !stream_exists(s)) {
+        reply_array(call->reply, n);
+        for (uint64_t i = 0; i < n; i++)
+            reply_int(call->reply, REPLY_ABSENT);
+        return;
+    }
     for (uint32_t i = o->first; i < o->end; i++)
         if (!stream_parse_id_arg(call, i, &id)) return;
     if (stream_policy_examines_groups(o->policy)) groups = list_groups(s);
@@ -176,58 +182,21 @@ void eval_xdelex(const struct command_call *call)
 
     if (!stream_open(&s, call, call->args[1])) return;
     s.group_name = BYTES_OF("");
-    if (!parse_delete_options(call, &o)) {
-        stream_close(&s);
-        return;
-    }
-    if (o.acknowledges ? stream_select_group(&s, call->args[2]) : stream_exists(&s)) {
-        delete_entries(&s, &o);
-    } else {
-        reply_array(call->reply, o.end - o.first);
-        for (uint32_t i = o.first; i < o.end; i++)
-            reply_int(call->reply, REPLY_ABSENT);
-    }
+    if (parse_delete_options(call, &o)) delete_entries(&s, &o);
     stream_close(&s);
 }
 
 /* ---- Trimming ---- */
 
-/* Consecutive entries. The stream's oldest entry has the index 0. */
-struct entry_run {
-    uint64_t from, to;
-};
-
 /* The removals that a trim has selected. */
 struct trim_plan {
     struct group_list groups;
-    struct buf runs;    /* An array of struct entry_run, in ascending order. */
+    struct buf runs;    /* An ascending array of struct rank_span. The oldest entry has rank 0. */
     struct buf pending; /* For DELREF, the tree keys of pending entries, as blobs. */
     uint64_t n_entries, n_pending;
     /* Redis may have kept some of these entries. See select_unreferenced(). */
     bool depends_on_nodes;
 };
-
-static size_t count_runs(const struct trim_plan *p)
-{
-    return p->runs.len / sizeof(struct entry_run);
-}
-
-static struct entry_run *run_at(const struct trim_plan *p, size_t i)
-{
-    return (struct entry_run *)(void *)p->runs.at + i;
-}
-
-static void select_entry(struct trim_plan *p, uint64_t index)
-{
-    const struct entry_run run = {index, index + 1};
-    const size_t n = count_runs(p);
-
-    if (n > 0 && run_at(p, n - 1)->to == index)
-        run_at(p, n - 1)->to++;
-    else
-        buf_put(&p->runs, &run, sizeof run);
-    p->n_entries++;
-}
 
 /* Selects the oldest entries to which no group refers.
  *
@@ -246,7 +215,8 @@ static void select_unreferenced(const struct stream *s, const struct reference_t
          i++) {
         if (is_referenced(s, &p->groups, w.key.id)) continue;
         p->depends_on_nodes |= t->is_by_length && i - p->n_entries > t->max_removed - p->n_entries;
-        select_entry(p, i);
+        rank_spans_add(&p->runs, (struct rank_span){i, i + 1});
+        p->n_entries++;
     }
     stream_walk_end(&w);
 }
@@ -284,7 +254,7 @@ static struct trim_plan plan_trim(struct stream *s, const struct reference_trim 
         return p;
     }
     p.n_entries = t->max_removed < s->head.length ? t->max_removed : s->head.length;
-    buf_put(&p.runs, &(struct entry_run){0, p.n_entries}, sizeof(struct entry_run));
+    buf_put(&p.runs, &(struct rank_span){0, p.n_entries}, sizeof(struct rank_span));
     for (struct cursor in = cursor_of(buf_bytes(&p.groups.names)); get_blob(&in, &group);)
         select_pending(s, group, p.n_entries, &p);
     return p;
@@ -302,7 +272,8 @@ bool stream_check_reference_trim(struct stream *s, const struct reference_trim *
     struct trim_plan p = plan_trim(s, t);
     const bool ok = s->call->is_import && p.depends_on_nodes
                         ? eval_fail(s->call, ERROR_AMBIGUOUS)
-                        : check_removal_size(s, count_runs(&p) + p.n_pending, p.pending.len);
+                        : check_removal_size(s, rank_spans_of(&p.runs).n + p.n_pending,
+                                             p.pending.len);
 
     free_trim_plan(&p);
     return ok;
@@ -318,8 +289,9 @@ uint64_t stream_trim_by_references(struct stream *s, const struct reference_trim
         if (stream_key_decode(encoded, &key)) stream_remove_element(s, &key);
     /* Removing the newest run first leaves the ranks of the other runs unchanged. */
     const uint64_t first = s->tree->count - s->head.length;
-    for (size_t i = count_runs(&p); i-- > 0;)
-        elements_remove_range(&s->e, first + run_at(&p, i)->from, first + run_at(&p, i)->to);
+    const struct rank_spans runs = rank_spans_of(&p.runs);
+    for (size_t i = runs.n; i-- > 0;)
+        elements_remove_range(&s->e, first + runs.at[i].from, first + runs.at[i].to);
     s->head = stream_head_decode(s->e.c.head);
     free_trim_plan(&p);
     return p.n_entries;

@@ -4,16 +4,10 @@
 
 enum { ID_TEXT_MAX = 127, U64_DIGITS = 20 };
 
-bool stream_reply_error(const struct command_call *call, enum error_code error)
-{
-    eval_reply_error(call, error);
-    return false;
-}
-
 bool stream_reply_subcommand_error(const struct command_call *call, const char *container)
 {
-    reply_errorf(call->reply, error_by_code(ERROR_X_SUBCOMMAND)->text, (int)call->args[1].len,
-                 (const char *)call->args[1].at, container);
+    reply_errorf(call->reply, error_by_code(ERROR_X_SUBCOMMAND)->text, BYTES_ARGS(call->args[1]),
+                 container);
     return false;
 }
 
@@ -52,7 +46,7 @@ bool stream_id_parse(struct bytes text, struct stream_id *id)
 
 bool stream_parse_id_arg(const struct command_call *call, uint32_t at, struct stream_id *id)
 {
-    return stream_id_parse(call->args[at], id) || stream_reply_error(call, ERROR_X_ID);
+    return stream_id_parse(call->args[at], id) || eval_fail(call, ERROR_X_ID);
 }
 
 bool stream_parse_range_arg(const struct command_call *call, uint32_t at, bool is_end,
@@ -67,14 +61,14 @@ bool stream_parse_range_arg(const struct command_call *call, uint32_t at, bool i
     }
     if (excluded) text = (struct bytes){text.at + 1, text.len - 1};
     if (!parse_id_with_default_seq(text, is_end ? UINT64_MAX : 0, id))
-        return stream_reply_error(call, ERROR_X_ID);
+        return eval_fail(call, ERROR_X_ID);
     if (!excluded || (is_end ? stream_id_decrement(id) : stream_id_increment(id))) return true;
-    return stream_reply_error(call, is_end ? ERROR_X_END : ERROR_X_START);
+    return eval_fail(call, is_end ? ERROR_X_END : ERROR_X_START);
 }
 
 bool stream_check_name_arg(const struct command_call *call, uint32_t at)
 {
-    return call->args[at].len <= STREAM_NAME_MAX || stream_reply_error(call, ERROR_X_NAME_LONG);
+    return call->args[at].len <= STREAM_NAME_MAX || eval_fail(call, ERROR_X_NAME_LONG);
 }
 
 bool stream_is_option(const struct command_call *call, uint32_t at, const char *word)

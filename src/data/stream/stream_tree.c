@@ -317,8 +317,7 @@ bool stream_fields_next(struct stream_fields *f, struct bytes *name, struct byte
     }
     const uint64_t v = varint_or_zero(&f->values);
     if (v % 2 == 1)
-        *value = (struct bytes){(const uint8_t *)f->number,
-                                format_i64(f->number, (int64_t)(v / 2))};
+        *value = format_i64_as_bytes(f->number, (int64_t)(v / 2));
     else if (!get_bytes(&f->values, v / 2, value))
         *value = BYTES_OF("");
     return true;

@@ -23,17 +23,12 @@ static bool accepts_effect(const struct collection *c, const struct effect *e)
     return fields.n > 0;
 }
 
-static void load_large_entry(void *ctx, const struct tree_element *element, struct buf *out)
-{
-    elements_read_value(ctx, element, out);
-}
-
 static bool dump_stream_payload(struct elements *e, uint64_t max_bytes, struct buf *out,
                                 enum rdb_kind *footer_kind)
 {
     struct stream_dump d;
 
-    stream_dump_open(&d, &e->c, load_large_entry, e);
+    stream_dump_open(&d, &e->c, elements_load_value, e);
     stream_dump_next_part(&d, max_bytes, UINT32_MAX, out);
     stream_dump_close(&d);
     *footer_kind = d.footer_kind;

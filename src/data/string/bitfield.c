@@ -213,8 +213,7 @@ void eval_bitfield(const struct command_call *call)
     if (error == ERROR_NONE && r.n_writes > 0 && call->command->id == COMMAND_BITFIELD_RO)
         error = ERROR_BIT_READS_ONLY;
     if (error == ERROR_NONE && r.n_writes > WRITES_MAX) error = ERROR_BIT_MANY;
-    if (error != ERROR_NONE) eval_reply_error(call, error);
-    if (error != ERROR_NONE || !open_bitfield_key(&r)) return;
+    if (!eval_require_ok(call, error) || !open_bitfield_key(&r)) return;
 
     reply_array(call->reply, n);
     s.overflow = OVERFLOW_WRAP;

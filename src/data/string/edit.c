@@ -5,6 +5,7 @@
 
 #include "base/minmax.h"
 #include "base/mutation.h"
+#include "data/collection/elements.h"
 #include "data/string/chunks.h"
 
 enum {
@@ -18,32 +19,11 @@ static const uint8_t zero = 0;
 
 /* ---- Reading ---- */
 
-struct chunk_reader {
-    const struct view *view;
-    struct tree_pages pages;
-    struct collection c;
-};
-
-static struct bytes find_page(void *ctx, uint64_t number)
-{
-    const struct chunk_reader *r = ctx;
-
-    return r->view->get_string_page(r->view->ctx, r->c.id, number);
-}
-
-static void open_chunk_reader(struct chunk_reader *r, const struct command_call *call,
-                              const struct item *item)
-{
-    r->view = call->view;
-    r->pages = (struct tree_pages){.find = find_page, .ctx = r};
-    collection_open(&r->c, item->value, &r->pages, eval_scratch_allocator(call));
-}
-
 uint64_t chunked_string_len(const struct command_call *call, const struct item *item)
 {
-    struct chunk_reader r;
+    struct collection_reader r;
 
-    open_chunk_reader(&r, call, item);
+    collection_reader_open(&r, call->view, item, eval_scratch_allocator(call));
     const uint64_t len = chunks_string_len(&r.c.tree);
     collection_close(&r.c);
     return len;
@@ -52,9 +32,9 @@ uint64_t chunked_string_len(const struct command_call *call, const struct item *
 void chunked_string_read(const struct command_call *call, const struct item *item, uint64_t from,
                          uint64_t len, struct buf *out)
 {
-    struct chunk_reader r;
+    struct collection_reader r;
 
-    open_chunk_reader(&r, call, item);
+    collection_reader_open(&r, call->view, item, eval_scratch_allocator(call));
     chunks_read(&r.c.tree, from, len, out);
     collection_close(&r.c);
 }
@@ -192,10 +172,7 @@ bool string_edit_begin(struct string_edit *e, const struct command_call *call,
     const uint64_t old_len = eval_string_len(call, old);
     const uint64_t chunk_write_bytes = written + (old->type == ITEM_STRING ? old_len : 0);
 
-    if (!string_edit_may_extend(call, old, end)) {
-        eval_reply_error(call, ERROR_STRING_LONG);
-        return false;
-    }
+    if (!string_edit_may_extend(call, old, end)) return eval_fail(call, ERROR_STRING_LONG);
     *e = (struct string_edit){
         .call = call, .old = *old, .len = end > old_len ? end : old_len, .stored_len = old_len};
     e->in_chunks = e->len > EDIT_UNCHUNKED_MAX && written < e->len &&

@@ -122,10 +122,8 @@ static enum error_code compute_expiry_time(const struct set_options *o, struct w
     int64_t v;
 
     if (!parse_i64(o->time, &v)) return ERROR_NOT_INT;
-    bool is_valid = v > 0 && (!seconds || v <= INT64_MAX / 1000);
-    if (is_valid && seconds) v *= 1000;
-    if (is_valid && from_now) is_valid = !__builtin_add_overflow(v, now.ms, &v) && v > 0;
-    if (!is_valid) return ERROR_EXPIRE_TIME;
+    if (v <= 0 || (seconds && __builtin_mul_overflow(v, 1000, &v))) return ERROR_EXPIRE_TIME;
+    if (from_now && (__builtin_add_overflow(v, now.ms, &v) || v <= 0)) return ERROR_EXPIRE_TIME;
     *expires_at_ms = v;
     return ERROR_NONE;
 }
@@ -283,11 +281,10 @@ void eval_set(const struct command_call *call)
 {
     struct set_options o;
 
-    if (!parse_set_options(call->args, call->n_args, 3, FOR_SET, &o)) {
+    if (parse_set_options(call->args, call->n_args, 3, FOR_SET, &o))
+        set_with_options(call, &o, call->args[2]);
+    else
         eval_reply_error(call, ERROR_SYNTAX);
-        return;
-    }
-    set_with_options(call, &o, call->args[2]);
 }
 
 /* Implements SETEX and PSETEX. */
@@ -421,43 +418,38 @@ void eval_mget(const struct command_call *call)
     }
 }
 
-static bool require_key_value_pairs(const struct command_call *call)
+/* Sets the keys and values in the arguments from `first` on. Returns false, and sets nothing, if
+ * the condition fails. Each key is looked up after the earlier pairs are set, so a key that appears
+ * twice is created only once. */
+static bool set_pairs(const struct command_call *call, uint32_t first, const struct msetex_args *a)
 {
-    if (call->n_args % 2 == 1) return true;
-    eval_reply_error_with_command(call, ERROR_ARITY);
-    return false;
-}
+    struct item old;
 
-/* Sets all key-value pairs. Each key is looked up after the earlier pairs are set, so a
- * key that appears twice is created only once. */
-static void set_key_value_pairs(const struct command_call *call)
-{
-    for (uint32_t i = 1; i < call->n_args; i += 2) {
-        struct item old;
+    if (a->if_absent || a->if_present)
+        for (uint32_t i = first; i < a->pairs_end; i += 2)
+            if (eval_lookup_key(call, call->args[i], &old) != a->if_present) return false;
+    for (uint32_t i = first; i < a->pairs_end; i += 2) {
         eval_lookup_key(call, call->args[i], &old);
-        eval_set_string(call, call->args[i], &old, call->args[i + 1], 0);
+        eval_set_string(call, call->args[i], &old, call->args[i + 1],
+                        a->keeps_ttl ? old.expires_at_ms : a->expires_at_ms);
     }
+    return true;
 }
 
+/* Implements MSET and MSETNX. */
 void eval_mset(const struct command_call *call)
 {
-    if (!require_key_value_pairs(call)) return;
-    set_key_value_pairs(call);
-    reply_ok(call->reply);
-}
+    const struct msetex_args a = {.pairs_end = call->n_args,
+                                  .if_absent = call->command->id == COMMAND_MSETNX};
 
-void eval_msetnx(const struct command_call *call)
-{
-    if (!require_key_value_pairs(call) || !eval_check_set_if_absent(call)) return;
-    for (uint32_t i = 1; i < call->n_args; i += 2) {
-        struct item old;
-        if (eval_lookup_key(call, call->args[i], &old)) {
-            reply_int(call->reply, 0);
-            return;
-        }
+    if (call->n_args % 2 == 0) {
+        eval_reply_error_with_command(call, ERROR_ARITY);
+    } else if (!a.if_absent) {
+        set_pairs(call, 1, &a);
+        reply_ok(call->reply);
+    } else if (eval_check_set_if_absent(call)) {
+        reply_int(call->reply, set_pairs(call, 1, &a));
     }
-    set_key_value_pairs(call);
-    reply_int(call->reply, 1);
 }
 
 /* Sets *end to the index of the first argument of MSETEX after the keys and values. */
@@ -502,24 +494,12 @@ enum error_code msetex_parse(const struct bytes *args, uint32_t n_args, struct w
 void eval_msetex(const struct command_call *call)
 {
     struct msetex_args a = {0};
-    struct item old;
     const enum error_code error = msetex_parse(call->args, call->n_args, call->now, &a);
-    bool holds = true;
 
-    if (error != ERROR_NONE) {
+    if (error != ERROR_NONE)
         eval_reply_error_with_command(call, error);
-        return;
-    }
-    if (a.if_absent && !eval_check_set_if_absent(call)) return;
-    if (a.if_absent || a.if_present)
-        for (uint32_t i = MSETEX_FIRST_KEY; holds && i < a.pairs_end; i += 2)
-            holds = eval_lookup_key(call, call->args[i], &old) == a.if_present;
-    for (uint32_t i = MSETEX_FIRST_KEY; holds && i < a.pairs_end; i += 2) {
-        eval_lookup_key(call, call->args[i], &old);
-        eval_set_string(call, call->args[i], &old, call->args[i + 1],
-                        a.keeps_ttl ? old.expires_at_ms : a.expires_at_ms);
-    }
-    reply_int(call->reply, holds);
+    else if (!a.if_absent || eval_check_set_if_absent(call))
+        reply_int(call->reply, set_pairs(call, MSETEX_FIRST_KEY, &a));
 }
 
 /* ---- Parts of values ---- */
@@ -583,11 +563,7 @@ void eval_getrange(const struct command_call *call)
         if (end >= len) end = len - 1;
         if (start <= end) n = (uint64_t)(end - start + 1);
     }
-    const enum error_code error = eval_check_reply_capacity(call, n);
-    if (UNLIKELY(error != ERROR_NONE)) {
-        eval_reply_error(call, error);
-        return;
-    }
+    if (!eval_require_reply_space(call, n)) return;
     reply_bulk_begin(call->reply, n);
     if (n > 0)
         eval_read_string_range(call, call->args[1], &item, (uint64_t)start, n, call->reply->out);
@@ -625,10 +601,7 @@ static bool parse_increment(const struct command_call *call, int64_t *delta)
     if (id != COMMAND_INCRBY && id != COMMAND_DECRBY) return true;
     if (!eval_parse_int_arg(call, 2, delta)) return false;
     if (id == COMMAND_INCRBY) return true;
-    if (*delta == INT64_MIN) {
-        eval_reply_error(call, ERROR_DECR_OVERFLOW);
-        return false;
-    }
+    if (*delta == INT64_MIN) return eval_fail(call, ERROR_DECR_OVERFLOW);
     *delta = -*delta;
     return true;
 }

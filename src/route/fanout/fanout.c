@@ -32,6 +32,7 @@
 #include "base/minmax.h"
 #include "base/mutation.h"
 #include "base/text.h"
+#include "data/scan_options.h"
 #include "meta/pattern.h"
 #include "route/fanout/slot_set.h"
 #include "route/request/authorize.h"
@@ -545,45 +546,25 @@ static void skip_scanned_shards(struct server *s, struct fanout *f, uint32_t ord
     }
 }
 
-/* Reads the COUNT and MATCH options of SCAN. Returns the error if an option is
- * invalid. */
-static enum error_code parse_scan_options(struct fanout *f, struct bytes *glob)
-{
-    int64_t count = 10;
-
-    *glob = BYTES_OF("*");
-    for (uint32_t i = 2; i < f->task.n_args; i += 2) {
-        if (i + 1 == f->task.n_args) return ERROR_SYNTAX;
-        if (bytes_equal_nocase(f->task.args[i], "count")) {
-            if (!parse_i64(f->task.args[i + 1], &count)) return ERROR_NOT_INT;
-            if (count < 1) return ERROR_SYNTAX;
-        } else if (bytes_equal_nocase(f->task.args[i], "match")) {
-            *glob = f->task.args[i + 1];
-        } else if (!bytes_equal_nocase(f->task.args[i], "type")) {
-            return ERROR_SYNTAX;
-        }
-    }
-    f->scan_count = (uint64_t)count;
-    return ERROR_NONE;
-}
-
 /* Parses the arguments of SCAN and chooses the shards. Returns true if the command is
  * already finished, with a reply or an error. prepare_keys_command(), prepare_flush() and
  * prepare_lock_list() return true in the same case. */
 static bool prepare_scan(struct server *s, struct fanout *f)
 {
     uint64_t cursor;
-    struct bytes glob;
+    struct scan_options o;
 
     if (!parse_scan_cursor(f->task.args[1], &cursor)) return task_fail(&f->task, ERROR_CURSOR);
     const uint32_t ordinal = (uint32_t)(cursor >> CURSOR_POSITION_BITS);
     const uint64_t mask = (UINT64_C(1) << CURSOR_POSITION_BITS) - 1;
-    const enum error_code invalid = parse_scan_options(f, &glob);
+    const enum error_code invalid = scan_options_parse(COMMAND_SCAN, f->task.args, f->task.n_args,
+                                                       &o);
     if (invalid != ERROR_NONE) return task_fail(&f->task, invalid);
+    f->scan_count = o.count;
     list_shards_to_visit(s, f, ordinal, NULL);
     if (f->n_shards == 0 && cursor == 0) /* The cluster metadata has not arrived yet. */
         return task_fail(&f->task, ERROR_NOLEADER);
-    filter_shards_by_pattern(s, f, glob);
+    filter_shards_by_pattern(s, f, o.has_pattern ? o.pattern : BYTES_OF("*"));
     if (cursor != 0)
         skip_scanned_shards(s, f, ordinal, (cursor & mask) << SCAN_CURSOR_DROPPED_BITS);
     return f->shard_index < f->n_shards ? false : write_scan_reply(f, 0);

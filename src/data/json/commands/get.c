@@ -2,7 +2,6 @@
 /* Implements JSON.GET and JSON.MGET, which reply with JSON text. */
 #include "base/hash.h"
 #include "data/json/commands/request.h"
-#include "data/json/text/value.h"
 
 /* Writes the first match if `is_legacy` is set, and otherwise an array of all matches. */
 static bool write_matches(struct json_request *q, struct json_writer *w, bool is_legacy)
@@ -151,14 +150,10 @@ static bool reply_for_key(const struct command_call *call, struct bytes key, siz
 
 void eval_json_mget(const struct command_call *call)
 {
-    const enum error_code error = eval_check_collection_allowed(call, ITEM_JSON, 0);
     const size_t reply_at = call->reply->out->len;
     uint64_t work = 0;
 
-    if (error != ERROR_NONE) {
-        eval_reply_error(call, error);
-        return;
-    }
+    if (!eval_require_ok(call, eval_check_collection_allowed(call, ITEM_JSON, 0))) return;
     reply_array(call->reply, call->n_args - 2);
     for (uint32_t i = 1; i + 1 < call->n_args; i++)
         if (!reply_for_key(call, call->args[i], reply_at, &work)) return;

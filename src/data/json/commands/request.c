@@ -63,11 +63,6 @@ bool json_fail_type(struct json_request *q, const char *expected, const struct j
 
 /* ---- The document and its paths ---- */
 
-static void load_value(void *ctx, const struct tree_element *element, struct buf *out)
-{
-    elements_read_value(ctx, element, out);
-}
-
 /* Makes q->document read q->whole. */
 static void open_copy(struct json_request *q)
 {
@@ -100,7 +95,7 @@ bool json_request_open(struct json_request *q, const struct command_call *call, 
     q->reply_at = call->reply->out->len;
     if (!elements_open(&q->stored, call, key, ITEM_JSON)) return false;
     q->exists = q->stored.item.type != ITEM_NONE;
-    json_document_open(&q->document, &q->stored.c.tree, load_value, &q->stored, q->mem);
+    json_document_open(&q->document, &q->stored.c.tree, elements_load_value, &q->stored, q->mem);
     q->whole = NULL;
     if (call->is_multi_master && q->exists &&
         call->view->multi_master->has_whole_documents(call->view->ctx))

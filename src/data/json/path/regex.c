@@ -209,8 +209,7 @@ static const struct compiled_pattern *find_or_compile(struct json_regex_cache *c
     buf_put(&p->pattern, pattern.at, pattern.len);
     p->is_standard = kind != JSON_REGEX_REDIS && iregexp_translate(pattern, traits, &p->source);
     if (!p->is_standard) {
-        p->source.len = 0;
-        buf_put(&p->source, pattern.at, pattern.len);
+        buf_set(&p->source, pattern);
     }
     p->code = compile(cache, p);
     if (p->code != NULL) pcre2_pattern_info(p->code, PCRE2_INFO_SIZE, &code_bytes);

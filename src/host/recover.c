@@ -35,15 +35,15 @@ struct recover_host {
 
 static void write_rollback_file(struct recover_host *host, const struct server_action *a)
 {
-    struct kv_job *job = rollback_job_new(host->rollback_dir, a->group, a->text, a->bytes);
-    const int error = job->run(job, NULL);
+    struct rollback_job *r = rollback_job_new(host->rollback_dir, a->group, a->text, a->bytes);
+    const int error = r->job.run(&r->job, NULL);
 
     if (error != 0) {
         fprintf(stderr, "sennit: cannot write %s/%s: %s; %s, then run sennit recover again\n",
                 host->rollback_dir, a->text, file_error_text(error), file_error_remedy(error));
         host->has_exited = true;
     }
-    rollback_job_free(job);
+    free(r);
 }
 
 /* Performs one action of the server core synchronously. Blocking on the disk is harmless,

@@ -10,16 +10,6 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-bool write_fully(int fd, struct bytes bytes)
-{
-    while (bytes.len > 0) {
-        const ssize_t n = write(fd, bytes.at, bytes.len);
-        if (n < 0 && errno != EINTR) return false;
-        if (n > 0) bytes = (struct bytes){bytes.at + n, bytes.len - (size_t)n};
-    }
-    return true;
-}
-
 bool sync_directory_at(struct path_at dir)
 {
     const int fd = openat(dir.dir_fd, dir.path, O_RDONLY | O_DIRECTORY | O_CLOEXEC);

@@ -3,7 +3,7 @@
  * none. The caller writes the file under a temporary name on the same file system. */
 #pragma once
 
-#include "base/bytes.h"
+#include "host/disk/fsync.h"
 
 /* A path, relative to a directory as in openat(). */
 struct path_at {
@@ -27,8 +27,6 @@ enum publish_result {
     PUBLISH_DIRECTORY_SYNC_FAILED, /* The file already has its final name. */
 };
 
-/* Writes all of `bytes` to `fd`. Returns false and sets errno on failure. */
-MUST_USE bool write_fully(int fd, struct bytes bytes);
 /* Syncs `fd`, which is the open file or directory `from`, renames `from` to `to`, and syncs the
  * directory that contains `to`. Sets errno on failure. `fd` stays open. */
 MUST_USE enum publish_result publish_file(int fd, struct path_at from, struct path_at to,

@@ -286,7 +286,8 @@ host_unit_tests = [
     ['host/os/stall_log', ['host/os/stall_log_test.c'], ['os/stall_log.c'], []],
     ['host/os/stopwatch', ['host/os/stopwatch_test.c'], ['os/stopwatch.c'], []],
     ['host/disk/wal_thread', ['host/disk/wal_thread_test.c'],
-        ['os/clock.c', 'os/priority.c', 'disk/wal_file.c', 'disk/wal_thread.c'], [threads]],
+        ['os/clock.c', 'os/memory.c', 'os/priority.c', 'disk/wal_file.c', 'disk/wal_thread.c',
+         'disk/work_thread.c'], [threads]],
     ['migrate/digest_table', ['migrate/digest_table_test.c'], ['../migrate/spool.c', '../migrate/scan/digest_table.c'], []],
 ]
 

@@ -16,6 +16,7 @@
 #include "host/os/entropy.h"
 
 #include "base/file_error.h"
+#include "host/disk/fsync.h"
 
 enum { LOCK_WAIT_MS = 5000, LOCK_RETRY_MS = 10 };
 
@@ -113,11 +114,7 @@ static bool write_temporary_file(struct replace_file *f, int fd, struct bytes co
     copy_extended_attributes(f->fd, fd);
     if (fchmod(fd, f->before.st_mode & 07777) != 0)
         return fail_with_errno(f, "keep the mode of", f->path);
-    for (size_t done = 0; done < content.len;) {
-        const ssize_t n = write(fd, content.at + done, content.len - done);
-        if (n < 0 && errno != EINTR) return fail_with_errno(f, "write", f->path);
-        if (n > 0) done += (size_t)n;
-    }
+    if (!write_fully(fd, content)) return fail_with_errno(f, "write", f->path);
     return fsync(fd) == 0 || fail_with_errno(f, "sync", f->path);
 }
 

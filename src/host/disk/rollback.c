@@ -17,19 +17,7 @@
 #include "host/os/memory.h"
 #include "server/server.h"
 
-enum { PATH_BYTES = 4400, WRITE_CHUNK_BYTES = 256 * 1024 };
-
-struct rollback_job {
-    /* Must be the first field, because a job pointer is cast to struct rollback_job. */
-    struct kv_job job;
-    char dir[PATH_BYTES];
-    char name[256];
-    struct group_id group;
-    bool has_failed;
-    struct kv_job *next;
-    size_t len;
-    uint8_t entries[];
-};
+enum { WRITE_CHUNK_BYTES = 256 * 1024 };
 
 static _Atomic uint32_t n_files;
 /* The shards that have a file for unreadable log records, followed by zeros. */
@@ -37,18 +25,6 @@ static _Atomic uint32_t unreadable_shards[ROLLBACK_SHARDS_LISTED];
 /* Held while a thread counts the rollback files, so that an older count cannot overwrite a newer
  * one. */
 static pthread_mutex_t count_lock = PTHREAD_MUTEX_INITIALIZER;
-
-static int write_all(int fd, const uint8_t *at, size_t len)
-{
-    while (len > 0) {
-        const ssize_t n = write(fd, at, len);
-        if (n < 0 && errno == EINTR) continue;
-        if (n < 0) return errno;
-        at += n;
-        len -= (size_t)n;
-    }
-    return 0;
-}
 
 /* Converts the discarded log entries to JSON lines and writes the lines to `fd` in
  * pieces, because the text can be six times as large as the entries. */
@@ -64,7 +40,7 @@ static int write_json_lines(int fd, const struct rollback_job *r)
     while (more && error == 0) {
         more = rollback_format_next_entry(&in, shard, &text);
         if (more && text.len < WRITE_CHUNK_BYTES) continue;
-        error = write_all(fd, text.at, text.len);
+        if (!write_fully(fd, buf_bytes(&text))) error = errno;
         text.len = 0;
     }
     buf_free(&text);
@@ -79,7 +55,7 @@ static int write_json_lines(int fd, const struct rollback_job *r)
  * process that wrote the file may have crashed before syncing the directories. */
 static int fsync_directory_and_parent(const char *dir)
 {
-    char parent[PATH_BYTES + 4];
+    char parent[ROLLBACK_PATH_MAX + 4];
 
     snprintf(parent, sizeof parent, "%s/..", dir);
     const int error = fsync_directory(dir);
@@ -90,7 +66,7 @@ static int fsync_directory_and_parent(const char *dir)
  * leave a partial file under the final name. */
 static int write_rollback_file(struct rollback_job *r)
 {
-    char path[PATH_BYTES + 300], temp_path[PATH_BYTES + 310];
+    char path[ROLLBACK_PATH_MAX + 300], temp_path[ROLLBACK_PATH_MAX + 310];
 
     if (mkdir(r->dir, 0700) != 0 && errno != EEXIST) return errno;
     snprintf(path, sizeof path, "%s/%s", r->dir, r->name);
@@ -112,7 +88,7 @@ static int write_rollback_file(struct rollback_job *r)
 
 static int run_rollback_job(struct kv_job *job, struct kv_txn *txn)
 {
-    struct rollback_job *r = (struct rollback_job *)(void *)job;
+    struct rollback_job *r = rollback_job_of(job);
     const int error = write_rollback_file(r);
 
     (void)txn;
@@ -120,8 +96,8 @@ static int run_rollback_job(struct kv_job *job, struct kv_txn *txn)
     return error;
 }
 
-struct kv_job *rollback_job_new(const char *dir, struct group_id group, const char *name,
-                                struct bytes entries)
+struct rollback_job *rollback_job_new(const char *dir, struct group_id group, const char *name,
+                                      struct bytes entries)
 {
     struct rollback_job *r = malloc_or_exit(sizeof *r + entries.len);
 
@@ -130,49 +106,12 @@ struct kv_job *rollback_job_new(const char *dir, struct group_id group, const ch
     snprintf(r->dir, sizeof r->dir, "%s", dir);
     snprintf(r->name, sizeof r->name, "%s", name);
     memcpy(r->entries, entries.at, entries.len);
-    return &r->job;
+    return r;
 }
 
-bool is_rollback_job(const struct kv_job *job)
+struct rollback_job *rollback_job_of(struct kv_job *job)
 {
-    return job->run == run_rollback_job;
-}
-
-const char *rollback_job_file_name(const struct kv_job *job)
-{
-    return ((const struct rollback_job *)(const void *)job)->name;
-}
-
-struct group_id rollback_job_group(const struct kv_job *job)
-{
-    return ((const struct rollback_job *)(const void *)job)->group;
-}
-
-bool rollback_job_has_failed(const struct kv_job *job)
-{
-    return ((const struct rollback_job *)(const void *)job)->has_failed;
-}
-
-void rollback_retry_list_push(struct kv_job **list, struct kv_job *job)
-{
-    struct rollback_job *r = (struct rollback_job *)(void *)job;
-
-    r->has_failed = true;
-    r->next = *list;
-    *list = job;
-}
-
-struct kv_job *rollback_retry_list_pop(struct kv_job **list)
-{
-    struct kv_job *job = *list;
-
-    if (job != NULL) *list = ((struct rollback_job *)(void *)job)->next;
-    return job;
-}
-
-void rollback_job_free(struct kv_job *job)
-{
-    free(job);
+    return job->run == run_rollback_job ? (struct rollback_job *)(void *)job : NULL;
 }
 
 /* Replaces opendir(), whose new descriptor ThreadSanitizer does not notice. The sanitizer would

@@ -12,22 +12,25 @@
 #include "base/ids.h"
 #include "store/disk/kv.h"
 
+enum { ROLLBACK_PATH_MAX = 4400 };
+
+struct rollback_job {
+    /* Must be the first field, because a job pointer is cast to struct rollback_job. */
+    struct kv_job job;
+    char dir[ROLLBACK_PATH_MAX], name[256];
+    struct group_id group;
+    bool has_failed;                 /* An earlier attempt to write the file has failed. */
+    struct rollback_job *next_retry; /* Links the event loop's list of jobs to retry. */
+    size_t len;
+    uint8_t entries[];
+};
+
 /* Returns a job for the job thread that writes `entries` to the file `name` in `dir`. The
- * arguments are copied. */
-struct kv_job *rollback_job_new(const char *dir, struct group_id group, const char *name,
-                                struct bytes entries);
-bool is_rollback_job(const struct kv_job *job);
-/* Returns the name of the file in rollback/ that the job writes. */
-const char *rollback_job_file_name(const struct kv_job *job);
-/* Returns the Raft group whose discarded log entries the job saves. */
-struct group_id rollback_job_group(const struct kv_job *job);
-/* Returns whether an earlier attempt to write the job's rollback file has failed. */
-bool rollback_job_has_failed(const struct kv_job *job);
-/* Marks a job as failed, and adds it to a list of jobs to retry. */
-void rollback_retry_list_push(struct kv_job **list, struct kv_job *job);
-/* Removes a job from the retry list and returns it. Returns NULL if the list is empty. */
-struct kv_job *rollback_retry_list_pop(struct kv_job **list);
-void rollback_job_free(struct kv_job *job);
+ * arguments are copied. The caller must free() the job. */
+struct rollback_job *rollback_job_new(const char *dir, struct group_id group, const char *name,
+                                      struct bytes entries);
+/* Returns the rollback job that `job` belongs to, or NULL for another kind of job. */
+struct rollback_job *rollback_job_of(struct kv_job *job);
 
 /* Counts the rollback files in `dir` that are not empty. This blocks while the disk hangs, so
  * the event loop must not call it. A job calls it after writing its file. */

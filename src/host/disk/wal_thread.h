@@ -1,14 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Performs the file operations of the write-ahead log (src/wal) in order, on a separate
- * thread.
+/* Performs the file operations of the write-ahead log (src/wal) on a work thread (work_thread.h).
  *
- *      event loop                                          thread
- *      wal_thread_push() ... wal_thread_submit()  ──────►  pwrite, fdatasync, ...
- *      wal_thread_take_results()                  ◄──────  notify()
- *
- * The loop and the thread share only two arrays, under one lock. A write that is followed
- * by a sync is reported together with that sync. The write alone is of no use to the
- * core, and this saves one wake-up of the loop in the latency of every write.
+ * A write that is followed by a sync is reported together with that sync. The write alone is of no
+ * use to the core, and this saves one wake-up of the loop in the latency of every write.
  *
  * Even a small write without a sync goes to the thread, because any write can block, for
  * example on a frozen file system.
@@ -18,11 +12,8 @@
  * reads. */
 #pragma once
 
-#include <stddef.h>
-
+#include "host/disk/work_thread.h"
 #include "wal/wal.h"
-
-struct wal_thread;
 
 struct wal_op_result {
     uint64_t op;
@@ -32,20 +23,6 @@ struct wal_op_result {
     uint64_t duration_ns;
 };
 
-/* Starts a thread for the WAL directory `dir`. The thread calls `notify` when results are ready. If
- * `is_low_priority` is set, the thread runs at a lower priority than the loop. Returns NULL and
- * sets errno if the thread cannot be created. */
-struct wal_thread *wal_thread_start(const char *dir, bool is_low_priority,
-                                    void (*notify)(void *ctx), void *ctx);
-/* Adds a copy of an operation to the pending batch. The thread does not see the operation
- * until wal_thread_submit(). */
-void wal_thread_push(struct wal_thread *t, const struct wal_op *op);
-/* Passes the operations that wal_thread_push() has collected to the WAL thread, and wakes
- * that thread. */
-void wal_thread_submit(struct wal_thread *t);
-/* Sets *done to the operations that finished since the last call, and returns their
- * number. The array is valid until the next call. */
-size_t wal_thread_take_results(struct wal_thread *t, const struct wal_op_result **done);
-/* Performs the remaining operations without reporting their results, then ends and frees
- * the thread. */
-void wal_thread_stop(struct wal_thread *t);
+/* Implements work_config.perform. `dir` is a struct wal_dir that only this thread uses. Each
+ * request is a struct wal_op, and each result a struct wal_op_result. */
+void wal_thread_perform(void *dir, struct bytes requests, struct work_thread *t);

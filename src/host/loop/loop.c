@@ -210,45 +210,76 @@ static void listen_for_clients(struct loop *loop, const char *waiting)
         log_linef(loop->log, LOG_INFO, "ready: clients are served on %s", text);
 }
 
+/* ---- storage jobs ---- */
+
+/* This is both the request and the result of the job thread. */
+struct job_result {
+    struct kv_job *job;
+    int error;
+};
+
+/* Runs checkpoints and other storage jobs on the job thread. */
+static void run_jobs(void *engine, struct bytes requests, struct work_thread *t)
+{
+    const struct job_result *jobs = (const void *)requests.at;
+
+    for (size_t i = 0; i < requests.len / sizeof *jobs; i++) {
+        const struct job_result done = {jobs[i].job, kv_rocksdb_run_job(engine, jobs[i].job)};
+        work_thread_report(t, &done, sizeof done);
+    }
+}
+
+/* Passes a job to the job thread, which owns the job's memory until it reports the result. */
+static void start_job(struct loop *loop, struct kv_job *job)
+{
+    work_thread_push(loop->jobs, &(struct job_result){job, 0}, sizeof(struct job_result));
+    work_thread_submit(loop->jobs);
+}
+
 static void on_rollback_retry_timer(uv_timer_t *timer)
 {
     struct loop *loop = timer->data;
-    struct kv_job *job;
 
-    while ((job = rollback_retry_list_pop(&loop->rollback_retries)) != NULL)
-        job_thread_push(loop->jobs, job);
+    for (struct rollback_job *r; (r = loop->rollback_retries) != NULL; start_job(loop, &r->job))
+        loop->rollback_retries = r->next_retry;
 }
 
 /* Handles a failure to write a file of discarded log entries in rollback/, by scheduling
  * a retry. Only a file's first failure is logged, so that a full disk does not flood the
  * server log. */
-static void on_rollback_write_failed(struct loop *loop, const struct job_result *done)
+static void on_rollback_write_failed(struct loop *loop, struct rollback_job *r, int error)
 {
-    if (!rollback_job_has_failed(done->job))
+    if (!r->has_failed)
         log_linef(loop->log, LOG_ERROR,
                   "cannot write rollback/%s: %s; retrying every second. Fix this before you "
                   "stop the server: writes that a snapshot replaced exist only in memory",
-                  rollback_job_file_name(done->job), strerror(done->error));
-    rollback_retry_list_push(&loop->rollback_retries, done->job);
+                  r->name, strerror(error));
+    r->has_failed = true;
+    r->next_retry = loop->rollback_retries;
+    loop->rollback_retries = r;
     if (!loop->is_exiting)
         uv_timer_start(&loop->rollback_retry_timer, on_rollback_retry_timer, ROLLBACK_RETRY_MS, 0);
 }
 
-static void on_rollback_job_done(struct loop *loop, const struct job_result *done)
+static void on_job_done(struct loop *loop, struct kv_job *job, int error)
 {
-    const struct group_id group = rollback_job_group(done->job);
+    struct rollback_job *r = rollback_job_of(job);
 
-    if (done->error != 0) {
-        on_rollback_write_failed(loop, done);
-        return;
+    if (r == NULL) {
+        if (loop_begin_event(loop, "job done", job->id, (uint64_t)error))
+            server_on_job_done(loop->server, job, error);
+    } else if (error != 0) {
+        on_rollback_write_failed(loop, r, error);
+    } else {
+        if (r->has_failed)
+            log_linef(loop->log, LOG_INFO, "wrote rollback/%s after retrying", r->name);
+        if (loop_begin_event(loop, "rollback", r->group.v, 0))
+            rollback_on_file_written(loop->server, r->group);
+        free(r);
     }
-    if (rollback_job_has_failed(done->job))
-        log_linef(loop->log, LOG_INFO, "wrote rollback/%s after retrying",
-                  rollback_job_file_name(done->job));
-    rollback_job_free(done->job);
-    if (loop_begin_event(loop, "rollback", group.v, 0))
-        rollback_on_file_written(loop->server, group);
 }
+
+/* ---- actions ---- */
 
 static void perform_action(struct loop *loop, const struct server_action *a)
 {
@@ -273,11 +304,10 @@ static void perform_action(struct loop *loop, const struct server_action *a)
     case SERVER_CONNECT: dial_begin(conn_new(&loop->net, a->conn, CONN_PEER), a->text); break;
     /* submit_wal_ops() has already submitted this iteration's WAL operations. */
     case SERVER_WAL: break;
-    case SERVER_JOB: job_thread_push(loop->jobs, a->job); break;
+    case SERVER_JOB: start_job(loop, a->job); break;
     case SERVER_FETCH: fetch_threads_push(loop->fetches, a->bytes); break;
     case SERVER_ROLLBACK:
-        job_thread_push(loop->jobs,
-                        rollback_job_new(loop->rollback_dir, a->group, a->text, a->bytes));
+        start_job(loop, &rollback_job_new(loop->rollback_dir, a->group, a->text, a->bytes)->job);
         break;
     case SERVER_LOG: log_line(loop->log, a->level, a->text); break;
     case SERVER_EXIT: begin_exit(loop, a); break;
@@ -326,10 +356,10 @@ static void perform_sends(struct loop *loop, const struct server_actions *action
     net_flush_sends(&loop->net);
 }
 
-static struct wal_thread *wal_thread_for_op(struct loop *loop, const struct wal_op *op)
+static enum wal_thread_role wal_thread_for_op(const struct wal_op *op)
 {
-    if (op->kind == WAL_OP_CREATE) return loop->segment_creator;
-    return op->is_background ? loop->wal_syncer : loop->wal;
+    if (op->kind == WAL_OP_CREATE) return WAL_CREATOR;
+    return op->is_background ? WAL_SYNCER : WAL_WRITER;
 }
 
 /* Passes the WAL operations to their threads. This precedes all other actions, because
@@ -338,19 +368,19 @@ static void submit_wal_ops(struct loop *loop, const struct server_actions *actio
 {
     for (uint32_t i = 0; i < actions->n; i++) {
         const struct wal_op *op = &actions->at[i].wal_op;
-        if (actions->at[i].kind == SERVER_WAL) wal_thread_push(wal_thread_for_op(loop, op), op);
+        if (actions->at[i].kind == SERVER_WAL)
+            work_thread_push(loop->wal_threads[wal_thread_for_op(op)], op, sizeof *op);
     }
-    wal_thread_submit(loop->wal);
-    wal_thread_submit(loop->wal_syncer);
-    wal_thread_submit(loop->segment_creator);
+    for (size_t i = 0; i < N_WAL_THREADS; i++)
+        work_thread_submit(loop->wal_threads[i]);
 }
 
-static void deliver_wal_results(struct loop *loop, struct wal_thread *thread)
+static void deliver_wal_results(struct loop *loop, struct work_thread *thread)
 {
-    const struct wal_op_result *done;
-    const size_t n = wal_thread_take_results(thread, &done);
+    const struct bytes results = work_thread_take_results(thread);
+    const struct wal_op_result *done = (const void *)results.at;
 
-    for (size_t i = 0; i < n; i++) {
+    for (size_t i = 0; i < results.len / sizeof *done; i++) {
         const uint64_t took_ms = done[i].duration_ns / NS_PER_MS;
         /* Do not warn about a slow WAL_OP_CREATE. Creating a WAL segment writes the whole
          * file, which is slow on any disk. */
@@ -438,25 +468,19 @@ static void end_iteration(struct loop *loop)
 
 static void deliver_thread_results(struct loop *loop)
 {
-    struct job_result done;
     uint64_t tag;
 
-    deliver_wal_results(loop, loop->wal);
-    deliver_wal_results(loop, loop->wal_syncer);
-    deliver_wal_results(loop, loop->segment_creator);
+    for (size_t i = 0; i < N_WAL_THREADS; i++)
+        deliver_wal_results(loop, loop->wal_threads[i]);
     if (reload_is_done(loop->reload) && loop_begin_event(loop, "reload", 0, 0))
         reload_finish(loop->reload);
     for (struct cursor in = cursor_of(fetch_threads_take_results(loop->fetches));
          get_u64(&in, &tag) && loop_begin_event(loop, "fetch done", tag, 0);)
         server_on_fetch_done(loop->server, tag);
-    while (job_thread_pop_result(loop->jobs, &done)) {
-        if (is_rollback_job(done.job)) {
-            on_rollback_job_done(loop, &done);
-            continue;
-        }
-        if (!loop_begin_event(loop, "job done", done.job->id, (uint64_t)done.error)) return;
-        server_on_job_done(loop->server, done.job, done.error);
-    }
+    const struct bytes results = work_thread_take_results(loop->jobs);
+    const struct job_result *done = (const void *)results.at;
+    for (size_t i = 0; i < results.len / sizeof *done; i++)
+        on_job_done(loop, done[i].job, done[i].error);
 }
 
 /* Starts a graceful shutdown. A second signal exits without waiting, unless it arrives
@@ -656,14 +680,16 @@ static bool start_io_threads(struct loop *loop, const struct loop_config *config
 static bool start_threads(struct loop *loop, const struct loop_config *config,
                           char why[LOOP_ERROR_MAX])
 {
-    loop->wal = wal_thread_start(config->wal_dir, false, wake_event_loop, loop);
-    if (loop->wal != NULL)
-        loop->wal_syncer = wal_thread_start(config->wal_dir, true, wake_event_loop, loop);
-    if (loop->wal_syncer != NULL)
-        loop->segment_creator = wal_thread_start(config->wal_dir, true, wake_event_loop, loop);
-    if (loop->segment_creator != NULL)
-        loop->jobs = job_thread_start((struct job_engine){kv_rocksdb_run_job, config->engine},
-                                      wake_event_loop, loop);
+    size_t n = 0;
+
+    for (; n < N_WAL_THREADS; n++) {
+        loop->wal_threads[n] = work_thread_start((struct work_config){
+            wal_thread_perform, &loop->wal_dirs[n], n != WAL_WRITER, wake_event_loop, loop});
+        if (loop->wal_threads[n] == NULL) break;
+    }
+    if (n == N_WAL_THREADS)
+        loop->jobs = work_thread_start(
+            (struct work_config){run_jobs, config->engine, true, wake_event_loop, loop});
     if (loop->jobs != NULL)
         loop->fetches = fetch_threads_start(
             (struct fetch_config){kv_rocksdb_fetch, config->engine, wake_event_loop, loop});
@@ -724,6 +750,8 @@ struct loop *loop_new(const struct loop_config *config, char why[LOOP_ERROR_MAX]
     loop->audit = config->audit;
     loop->members = config->members;
     loop->reload = reload_new(config->settings, config->log, wake_event_loop, loop);
+    for (size_t i = 0; i < N_WAL_THREADS; i++)
+        wal_dir_init(&loop->wal_dirs[i], config->wal_dir);
     signal(SIGPIPE, SIG_IGN);
     init_uv_handles(loop);
     net_init(&loop->net, &core_events, &loop->uv, loop->epoll_fd);
@@ -778,10 +806,11 @@ void loop_free(struct loop *loop)
 {
     loop->is_exiting = loop->net.is_stopped = true;
     if (loop->io != NULL) io_proxy_free(loop->io);
-    if (loop->wal != NULL) wal_thread_stop(loop->wal);
-    if (loop->wal_syncer != NULL) wal_thread_stop(loop->wal_syncer);
-    if (loop->segment_creator != NULL) wal_thread_stop(loop->segment_creator);
-    if (loop->jobs != NULL) job_thread_stop(loop->jobs);
+    for (size_t i = 0; i < N_WAL_THREADS; i++) {
+        work_thread_stop(loop->wal_threads[i]);
+        wal_dir_free(&loop->wal_dirs[i]);
+    }
+    work_thread_stop(loop->jobs);
     if (loop->fetches != NULL) fetch_threads_stop(loop->fetches);
     reload_free(loop->reload);
     net_close_all(&loop->net);
@@ -792,7 +821,7 @@ void loop_free(struct loop *loop)
     close(loop->fine_timer_fd);
     close(loop->done_fd);
     close(loop->epoll_fd);
-    for (struct kv_job *j; (j = rollback_retry_list_pop(&loop->rollback_retries)) != NULL;)
-        rollback_job_free(j);
+    for (struct rollback_job *r; (r = loop->rollback_retries) != NULL; free(r))
+        loop->rollback_retries = r->next_retry;
     free(loop);
 }

@@ -11,8 +11,8 @@
 
 #include <uv.h>
 
-#include "host/disk/job_thread.h"
 #include "host/disk/rollback.h"
+#include "host/disk/wal_file.h"
 #include "host/disk/wal_thread.h"
 #include "host/engine/fetch_threads.h"
 #include "host/loop/io_proxy.h"
@@ -66,6 +66,13 @@ struct tls_counts {
     uint32_t n_open[2][2]; /* Open connections, indexed by [is a peer][uses TLS]. */
 };
 
+enum wal_thread_role {
+    WAL_WRITER,
+    WAL_SYNCER,  /* Performs the syncs that run concurrently with the writes. */
+    WAL_CREATOR, /* Creates new segments, which is slow. */
+    N_WAL_THREADS,
+};
+
 struct loop {
     uv_loop_t uv;
     struct listeners client_listeners[N_CLIENT_PORTS], peer_listeners;
@@ -95,11 +102,8 @@ struct loop {
     struct tls_counts tls;
 
     struct server *server;
-    struct wal_thread *wal;
-    /* Thread for WAL syncs that run concurrently with the writes of `wal`. */
-    struct wal_thread *wal_syncer;
-    struct wal_thread *segment_creator; /* Thread that creates new WAL segments, which is slow. */
-    struct job_thread *jobs;
+    struct work_thread *wal_threads[N_WAL_THREADS], *jobs;
+    struct wal_dir wal_dirs[N_WAL_THREADS]; /* Each belongs to its thread. */
     struct fetch_threads *fetches;
     struct busy_thread *busy;
     struct reload *reload;
@@ -107,7 +111,7 @@ struct loop {
     struct members_file *members; /* NULL without --members-file. */
     const char *rollback_dir;
     /* List of failed rollback jobs, which `rollback_retry_timer` retries. */
-    struct kv_job *rollback_retries;
+    struct rollback_job *rollback_retries;
 
     /* Id for the next accepted connection. Accepted connections have odd ids. */
     uint64_t next_conn_id;

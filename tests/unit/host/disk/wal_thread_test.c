@@ -21,7 +21,8 @@ enum { FILE_BYTES = 3 << 20, RESULTS_MAX = 4096 };
 
 struct fixture {
     char dir[64];
-    struct wal_thread *thread;
+    struct wal_dir wal;
+    struct work_thread *thread;
     sem_t notified;
     uint64_t next_id;
     struct wal_op_result results[RESULTS_MAX];
@@ -43,7 +44,9 @@ static int setup(void **state)
     strcpy(fx->dir, "/tmp/sennit-wal-XXXXXX");
     check(mkdtemp(fx->dir) != NULL);
     check(sem_init(&fx->notified, 0, 0) == 0);
-    fx->thread = wal_thread_start(fx->dir, false, on_notify, fx);
+    wal_dir_init(&fx->wal, fx->dir);
+    fx->thread = work_thread_start(
+        (struct work_config){wal_thread_perform, &fx->wal, false, on_notify, fx});
     check(fx->thread != NULL);
     *state = fx;
     return 0;
@@ -54,7 +57,8 @@ static int teardown(void **state)
     struct fixture *fx = *state;
     char command[128];
 
-    if (fx->thread != NULL) wal_thread_stop(fx->thread);
+    work_thread_stop(fx->thread);
+    wal_dir_free(&fx->wal);
     sem_destroy(&fx->notified);
     snprintf(command, sizeof command, "rm -rf '%s'", fx->dir);
     const int status = system(command); /* NOLINT: mkdtemp() created the path. */
@@ -65,21 +69,20 @@ static int teardown(void **state)
 static void push_op(struct fixture *fx, struct wal_op op)
 {
     op.id = ++fx->next_id;
-    wal_thread_push(fx->thread, &op);
+    work_thread_push(fx->thread, &op, sizeof op);
 }
 
 /* Submits the queued operations to the thread, waits for all of them, and asserts that
  * they completed in order. */
 static void submit_and_wait(struct fixture *fx)
 {
-    const struct wal_op_result *done;
-
-    wal_thread_submit(fx->thread);
+    work_thread_submit(fx->thread);
     while (fx->n_results < fx->next_id) {
         while (sem_wait(&fx->notified) != 0)
             continue;
-        const size_t n = wal_thread_take_results(fx->thread, &done);
-        for (size_t i = 0; i < n; i++)
+        const struct bytes results = work_thread_take_results(fx->thread);
+        const struct wal_op_result *done = (const void *)results.at;
+        for (size_t i = 0; i < results.len / sizeof *done; i++)
             fx->results[fx->n_results++] = done[i];
     }
     for (size_t i = 0; i < fx->n_results; i++)
@@ -188,12 +191,12 @@ static void ops_complete_in_submission_order(void **state)
                 (struct wal_op){
                     .kind = WAL_OP_WRITE, .file = 3, .offset = i, .data = make_bytes(data, 64)});
         if (prng_chance(&random, 200)) push_op(fx, (struct wal_op){.kind = WAL_OP_SYNC, .file = 3});
-        if (prng_chance(&random, 300)) wal_thread_submit(fx->thread);
+        if (prng_chance(&random, 300)) work_thread_submit(fx->thread);
         if (prng_chance(&random, 50)) submit_and_wait(fx);
     }
     submit_and_wait(fx);
     push_op(fx, (struct wal_op){.kind = WAL_OP_CREATE, .file = 4, .length = 10});
-    wal_thread_stop(fx->thread);
+    work_thread_stop(fx->thread);
     fx->thread = NULL;
     snprintf(path, sizeof path, "%s/wal-00000004", fx->dir);
     assert_int_equal(stat(path, &st), 0);

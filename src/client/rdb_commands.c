@@ -69,7 +69,7 @@ static bool save_step(struct server *s, struct task *t)
     struct save_task *save = (struct save_task *)(void *)t;
     struct reply r = {&t->reply->bytes, t->resp};
     const struct client_ctx *c = t->reply->client_ctx;
-    const char *result = s->config.rdb->save(s->config.host_ctx, &save->request);
+    const char *result = s->config.rdb->save(s->config.rdb->ctx, &save->request);
 
     if (result == NULL)
         task_schedule_wakeup(s, after_ms(s, WAIT_POLL_MS));
@@ -98,7 +98,7 @@ void bgsave_command(struct server *s, struct client *c, const struct bytes *args
         return;
     }
     if (refuse_file_of_keys(s, c)) return;
-    const char *error = s->config.rdb->save(s->config.host_ctx, &request);
+    const char *error = s->config.rdb->save(s->config.rdb->ctx, &request);
     if (error != NULL)
         client_reply_error(s, &c->client_ctx, error);
     else
@@ -108,7 +108,7 @@ void bgsave_command(struct server *s, struct client *c, const struct bytes *args
 void lastsave_command(struct server *s, struct client *c)
 {
     client_reply_int(s, &c->client_ctx,
-                     s->config.rdb != NULL ? s->config.rdb->last_save_s(s->config.host_ctx) : 0);
+                     s->config.rdb != NULL ? s->config.rdb->last_save_s(s->config.rdb->ctx) : 0);
 }
 
 /* ---- SYNC ---- */
@@ -146,7 +146,7 @@ static const char *forward_bytes(struct server *s, struct sync_task *sync, const
 {
     struct buf bytes = buf_new(s->mem);
     const char *result = s->config.rdb->read_transfer(
-        s->config.host_ctx, &sync->request, c->replconf.filter == SYNC_FILTER_FUNCTIONS, &bytes);
+        s->config.rdb->ctx, &sync->request, c->replconf.filter == SYNC_FILTER_FUNCTIONS, &bytes);
 
     sync->has_begun |= bytes.len > 0;
     if (bytes.len > 0)
@@ -190,7 +190,7 @@ static bool sync_step(struct server *s, struct task *t)
 static void sync_cleanup(struct server *s, struct task *t)
 {
     if (((struct sync_task *)(void *)t)->request != 0)
-        s->config.rdb->end_transfer(s->config.host_ctx);
+        s->config.rdb->end_transfer(s->config.rdb->ctx);
 }
 
 void sync_command(struct server *s, struct client *c)

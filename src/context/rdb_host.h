@@ -29,4 +29,5 @@ struct rdb_host {
                                  struct buf *out);
     /* Ends a transfer that has begun, whether it is complete or not. */
     void (*end_transfer)(void *ctx);
+    void *ctx;
 };

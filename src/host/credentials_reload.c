@@ -37,11 +37,7 @@ static struct loaded_credentials *load_credentials_once(const struct config *c,
     l->interval_ms = c->tls_auto_reload_ns / NS_PER_MS;
     l->credentials = tls_credentials_load(c, &l->problems);
     if (l->credentials != NULL) return l;
-    unsigned first = 0;
-    while (first < l->problems.n_listed && !l->problems.listed[first].is_error)
-        first++;
-    check(first < l->problems.n_listed);
-    config_error_set(why, "%s", l->problems.listed[first].text);
+    check(!config_has_no_error(&l->problems, why));
     free(l);
     return NULL;
 }

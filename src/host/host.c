@@ -23,7 +23,7 @@
 #include "host/engine/store_dir.h"
 #include "host/jobs/rdb_jobs.h"
 #include "host/jobs/supervisor.h"
-#include "host/loop/loop.h"
+#include "host/loop/loop_state.h"
 #include "host/os/clock.h"
 #include "host/os/entropy.h"
 #include "host/os/log.h"
@@ -54,6 +54,7 @@ struct host {
     struct tls_credentials *tls; /* NULL without TLS. */
     struct config_rewrite *rewrite;
     struct rdb_jobs *rdb;
+    struct rdb_host rdb_host;
     struct mem mem;
     struct kv_rocksdb *engine;
     struct loop *loop;
@@ -105,13 +106,12 @@ static void log_memory_limit(const struct host *h)
     const struct config *c = h->config;
     const struct memory_size *available = &c->available_memory;
     const unsigned long long mb = c->memory_bytes >> 20;
-    char where[CONFIG_LOCATION_MAX];
 
-    config_format_location(c, SETTING_MEMORY, where);
     if (c->memory_bytes == 0)
         log_line(&h->log, LOG_INFO, "memory limit: none");
     else if (c->sources[SETTING_MEMORY].origin != CONFIG_FROM_DEFAULT)
-        log_linef(&h->log, LOG_INFO, "memory limit: %llu MB (%s)", mb, where);
+        log_linef(&h->log, LOG_INFO, "memory limit: %llu MB (%s)", mb,
+                  config_location(c, SETTING_MEMORY).at);
     else if (available->limit_file[0] != 0)
         log_linef(&h->log, LOG_INFO, "memory limit: %llu MB (half of the limit in %s)", mb,
                   available->limit_file);
@@ -223,7 +223,7 @@ static bool on_config_get(void *ctx, const char *name, char *out, size_t out_byt
     const struct setting *setting = setting_find(bytes_of_str(name));
 
     if (setting == NULL)
-        return reload_get_info_field(loop_get_reload_state(h->loop), name, out, out_bytes) ||
+        return reload_get_info_field(h->loop->reload, name, out, out_bytes) ||
                (h->audit != NULL && audit_file_get_info_field(h->audit, name, out, out_bytes)) ||
                supervisor_get_info_field(h->supervisor, name, out, out_bytes) ||
                rdb_jobs_get_info_field(h->rdb, name, out, out_bytes) ||
@@ -241,7 +241,7 @@ static bool on_config_get(void *ctx, const char *name, char *out, size_t out_byt
     else if (setting == &settings[SETTING_PROTECTED_MODE])
         snprintf(out, out_bytes, "%s", h->config->insecure ? "no" : "yes");
     else if (setting->is_flag)
-        config_format_value(reload_current_config(loop_get_reload_state(h->loop)),
+        config_format_value(reload_current_config(h->loop->reload),
                             (enum setting_id)(setting - settings), out, out_bytes);
     else
         return false;
@@ -267,7 +267,7 @@ static const char *on_config_rewrite(void *ctx, uint64_t *request)
 
     /* Read the saved lines, so that a later SIGHUP notices their removal. */
     if (reply != NULL && bytes_start_with(bytes_of_str(reply), "OK"))
-        reload_request(loop_get_reload_state(h->loop), RELOAD_JOBS);
+        reload_request(h->loop->reload, RELOAD_JOBS);
     return reply;
 }
 
@@ -276,13 +276,13 @@ static const char *on_config_reload(void *ctx, const struct bytes *pairs, uint32
 {
     const struct host *h = ctx;
 
-    return reload_poll_config_set(loop_get_reload_state(h->loop), pairs, n, request);
+    return reload_poll_config_set(h->loop->reload, pairs, n, request);
 }
 
 static const char *on_config_reload_all(void *ctx, uint64_t *request)
 {
     struct host *h = ctx;
-    const struct reload *reload = loop_get_reload_state(h->loop);
+    const struct reload *reload = h->loop->reload;
 
     if (*request == 0) loop_reload_all(h->loop);
     *request = 1;
@@ -301,30 +301,6 @@ static const char *on_config_reload_all(void *ctx, uint64_t *request)
     buf_free(&errors);
     return has_failed ? h->reload_error : "OK";
 }
-
-static const char *on_save(void *host, uint64_t *request)
-{
-    return rdb_jobs_save(((struct host *)host)->rdb, request);
-}
-
-static int64_t on_last_save(void *host)
-{
-    return rdb_jobs_last_save_s(((struct host *)host)->rdb);
-}
-
-static const char *on_read_transfer(void *host, uint64_t *request, bool only_functions,
-                                    struct buf *out)
-{
-    return rdb_jobs_read_transfer(((struct host *)host)->rdb, request, only_functions, out);
-}
-
-static void on_end_transfer(void *host)
-{
-    rdb_jobs_end_transfer(((struct host *)host)->rdb);
-}
-
-static const struct rdb_host rdb_callbacks = {on_save, on_last_save, on_read_transfer,
-                                              on_end_transfer};
 
 static void write_audit_record(void *ctx, const char *server_name, struct bytes fields)
 {
@@ -374,13 +350,12 @@ static void restart_process(void)
 
 static int serve_until_exit(struct host *h, struct server *server)
 {
-    struct secret_files *files = secret_files_new(loop_get_reload_state(h->loop), server,
-                                                  h->secrets, &h->log);
+    struct secret_files *files = secret_files_new(h->loop->reload, server, h->secrets, &h->log);
     struct tls_reload *tls = h->tls != NULL ? tls_reload_new(h->loop, h->tls) : NULL;
 
-    initial_users_check_at_reload(loop_get_reload_state(h->loop));
+    initial_users_check_at_reload(h->loop->reload);
     h->supervisor = supervisor_new(h->loop);
-    h->rdb = rdb_jobs_new(h->loop, h->config);
+    h->rdb = rdb_jobs_new(h->loop, h->config, &h->rdb_host);
     const int code = loop_run(h->loop, server);
     rdb_jobs_stop(h->rdb);
     supervisor_kill_all(h->supervisor);
@@ -434,14 +409,11 @@ static int run_server(struct host *h, const char *version)
     char client[CONFIG_ENDPOINT_TEXT_MAX], peer[CONFIG_ENDPOINT_TEXT_MAX];
     char extra[N_CLIENT_PORTS][CONFIG_ENDPOINT_TEXT_MAX];
 
-    endpoint_format(&c->advertise_client, client);
-    endpoint_format(&c->advertise_peer, peer);
-
     struct server_config sc = {
         .name = bytes_of_str(c->name),
-        .advertise_client = bytes_of_str(client),
-        .advertise_peer = bytes_of_str(peer),
-        .advertise_http = bytes_of_str(loop_advertised_http_address(h->loop)),
+        .advertise_client = bytes_of_str(endpoint_format(&c->advertise_client, client)),
+        .advertise_peer = bytes_of_str(endpoint_format(&c->advertise_peer, peer)),
+        .advertise_http = bytes_of_str(h->loop->http.advertised),
         .zone = bytes_of_str(c->zone),
         .region = bytes_of_str(c->region),
         .join = bytes_of_str(choose_join_addresses(h)),
@@ -474,7 +446,7 @@ static int run_server(struct host *h, const char *version)
         .audit = h->audit != NULL ? write_audit_record : NULL,
         .clock = read_loop_clock,
         .run_time_ns = clock_script_time_ns,
-        .rdb = &rdb_callbacks,
+        .rdb = &h->rdb_host,
         .host_ctx = h,
     };
     describe_extra_ports(c, &sc, extra);
@@ -522,32 +494,25 @@ static int run_with_engine(struct host *h, const char *version)
         log_linef(&h->log, LOG_WARNING,
                   "disk usage will not be reported: cannot start a thread: %s",
                   strerror(usage_error));
-    const int code = run_with_event_loop(h, version);
-    kv_rocksdb_close(h->engine);
-    return code;
+    return run_with_event_loop(h, version);
 }
 
-static int run_with_audit_file(struct host *h, const char *version)
+/* Opens the optional files, and then runs the server. host_run() closes what was opened. */
+static int run_with_files(struct host *h, const char *version)
 {
+    const struct config *c = h->config;
     char why[AUDIT_ERROR_MAX];
 
-    if (h->config->audit_file[0] == 0) return run_with_engine(h, version);
-    h->audit = audit_file_open(h->config->audit_file, &h->log, why);
-    if (h->audit == NULL) return log_startup_error(h, 1, why);
-    const int code = run_with_engine(h, version);
-    audit_file_close(h->audit);
-    return code;
-}
-
-static int run_with_members_file(struct host *h, const char *version)
-{
-    if (h->config->members_file[0] == 0) return run_with_audit_file(h, version);
-    h->members = members_file_open(h->config->members_file, &h->config->advertise_peer,
-                                   h->dir.n_wal_files > 0, &h->log);
-    if (h->members == NULL) return 2;
-    const int code = run_with_audit_file(h, version);
-    members_file_close(h->members);
-    return code;
+    if (c->members_file[0] != 0) {
+        h->members = members_file_open(c->members_file, &c->advertise_peer, h->dir.n_wal_files > 0,
+                                       &h->log);
+        if (h->members == NULL) return 2;
+    }
+    if (c->audit_file[0] != 0) {
+        h->audit = audit_file_open(c->audit_file, &h->log, why);
+        if (h->audit == NULL) return log_startup_error(h, 1, why);
+    }
+    return run_with_engine(h, version);
 }
 
 /* Logs an error about the data directory, with the line or variable that names the
@@ -555,12 +520,10 @@ static int run_with_members_file(struct host *h, const char *version)
 static int log_data_dir_error(const struct host *h, const struct data_dir_error *why)
 {
     const struct config_source *source = &h->config->sources[SETTING_DATA];
-    char where[CONFIG_LOCATION_MAX];
 
     if (source->origin != CONFIG_FROM_FILE && source->origin != CONFIG_FROM_VARIABLE)
         return log_startup_error(h, why->exit_code, why->text);
-    config_format_location(h->config, SETTING_DATA, where);
-    log_linef(&h->log, LOG_ERROR, "%s: %s", where, why->text);
+    log_linef(&h->log, LOG_ERROR, "%s: %s", config_location(h->config, SETTING_DATA).at, why->text);
     return why->exit_code;
 }
 
@@ -589,7 +552,10 @@ int host_run(const struct config *config, const struct config_secrets *secrets,
         log_linef(&h.log, LOG_WARNING,
                   "created a new data directory, %s: this server starts without data", h.dir.path);
     h.rewrite = config_rewrite_new(config, &h.log);
-    const int code = run_with_members_file(&h, version);
+    const int code = run_with_files(&h, version);
+    if (h.engine != NULL) kv_rocksdb_close(h.engine);
+    if (h.audit != NULL) audit_file_close(h.audit);
+    members_file_close(h.members);
     config_rewrite_free(h.rewrite);
     data_dir_close(&h.dir);
     return code;

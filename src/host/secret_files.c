@@ -70,13 +70,9 @@ static void *load_secret_pair(void *ctx, const struct config *c, struct config_e
 
     load_secret_file(ctx, c, l, 0);
     load_secret_file(ctx, c, l, 1);
-    for (unsigned i = 0; i < l->problems.n_listed; i++) {
-        if (!l->problems.listed[i].is_error) continue;
-        snprintf(why->text, sizeof why->text, "%s", l->problems.listed[i].text);
-        free_loaded_secrets(l);
-        return NULL;
-    }
-    return l;
+    if (config_has_no_error(&l->problems, why)) return l;
+    free_loaded_secrets(l);
+    return NULL;
 }
 
 static bool install_secret_pair(void *ctx, void *loaded)
@@ -112,9 +108,9 @@ static void register_secret_reloader(struct secret_file_pair *pair,
     pair->current = loaded_secrets_new(pair, reload_current_config(reload));
     pair->current->secrets[0] = secrets->first;
     pair->current->secrets[1] = secrets->second;
-    reload_register(reload, settings[pair->ids[0]].reloads,
-                    &(struct reloader){what, load_secret_pair, install_secret_pair,
-                                       free_loaded_secrets, NULL, pair});
+    reload_register(
+        reload, settings[pair->ids[0]].reloads,
+        &(struct reloader){what, load_secret_pair, install_secret_pair, free_loaded_secrets, pair});
 }
 
 struct secret_files *secret_files_new(struct reload *reload, struct server *server,

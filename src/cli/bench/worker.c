@@ -555,14 +555,6 @@ static bool has_reply_timed_out(const struct bench_worker *w, uint64_t now)
            now - w->last_io_ns > limit_ms * ms_ns;
 }
 
-static uint64_t thread_cpu_time_ns(void)
-{
-    struct timespec t;
-
-    clock_gettime(CLOCK_THREAD_CPUTIME_ID, &t);
-    return (uint64_t)t.tv_sec * second_ns + (uint64_t)t.tv_nsec;
-}
-
 /* Reopens closed connections immediately, or RETRY_MS after a failed attempt. */
 static void reopen_connections(struct bench_worker *w, uint64_t now)
 {
@@ -591,7 +583,7 @@ static void *worker_thread_main(void *worker)
         poll_once(w, now);
         now = clock_monotonic_ns();
     }
-    w->result.cpu_ns = thread_cpu_time_ns();
+    w->result.cpu_ns = clock_read_ns(CLOCK_THREAD_CPUTIME_ID);
     atomic_uint *n_workers_done = &w->phase->n_workers_done;
     finish_phase(w, now);
     atomic_fetch_add(n_workers_done, 1);

@@ -81,13 +81,11 @@ void print_config_problems(const struct config_problems *p)
 static void print_setting_source(const struct config *c, enum setting_id id)
 {
     const char *limit_file = c->available_memory.limit_file;
-    char where[CONFIG_LOCATION_MAX];
 
-    config_format_location(c, id, where);
     if (c->sources[id].origin == CONFIG_FROM_FILE)
         printf("%s:%u\n", c->config_file, c->sources[id].line);
     else if (c->sources[id].origin != CONFIG_FROM_DEFAULT)
-        printf("%s\n", where);
+        printf("%s\n", config_location(c, id).at);
     else if (id == SETTING_MEMORY || id == SETTING_KEPT)
         printf("default: half of %s\n", limit_file[0] != 0 ? limit_file : "the machine's memory");
     else

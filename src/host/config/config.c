@@ -19,7 +19,7 @@ static const size_t field_offsets[SETTINGS] = {
 #undef SETTING
 
 /* A setting and its origin (config file line, variable or flag), formatted by
- * config_format_location(). */
+ * config_location(). */
 struct located_setting {
     const struct setting *setting;
     const char *location;
@@ -33,6 +33,14 @@ bool config_error_set(struct config_error *why, const char *format, ...)
     vsnprintf(why->text, sizeof why->text, format, args);
     va_end(args);
     return false;
+}
+
+bool config_has_no_error(const struct config_problems *problems, struct config_error *why)
+{
+    for (unsigned i = 0; i < problems->n_listed; i++)
+        if (problems->listed[i].is_error)
+            return config_error_set(why, "%s", problems->listed[i].text);
+    return true;
 }
 
 static uint64_t get_number_field(const struct config *c, enum setting_id id)
@@ -87,16 +95,18 @@ void config_env_variable_name(enum setting_id id, char out[CONFIG_VARIABLE_MAX])
     }
 }
 
-void config_format_location(const struct config *c, enum setting_id id,
-                            char out[CONFIG_LOCATION_MAX])
+struct config_location config_location(const struct config *c, enum setting_id id)
 {
+    struct config_location out;
+
     if (c->sources[id].origin == CONFIG_FROM_FILE)
-        snprintf(out, CONFIG_LOCATION_MAX, "%.200s:%u: %s", c->config_file, c->sources[id].line,
+        snprintf(out.at, sizeof out.at, "%.200s:%u: %s", c->config_file, c->sources[id].line,
                  settings[id].name);
     else if (c->sources[id].origin == CONFIG_FROM_VARIABLE)
-        config_env_variable_name(id, out);
+        config_env_variable_name(id, out.at);
     else
-        snprintf(out, CONFIG_LOCATION_MAX, "--%s", settings[id].name);
+        snprintf(out.at, sizeof out.at, "--%s", settings[id].name);
+    return out;
 }
 
 static bool is_explicitly_set(const struct config *c, enum setting_id id)
@@ -143,7 +153,7 @@ bool endpoint_parse(struct bytes text, struct endpoint *out)
     return true;
 }
 
-void endpoint_format(const struct endpoint *e, char text[CONFIG_ENDPOINT_TEXT_MAX])
+const char *endpoint_format(const struct endpoint *e, char text[CONFIG_ENDPOINT_TEXT_MAX])
 {
     const char *format = strchr(e->host, ':') != NULL ? "[%s]:%u" : "%s:%u";
 
@@ -151,6 +161,7 @@ void endpoint_format(const struct endpoint *e, char text[CONFIG_ENDPOINT_TEXT_MA
         snprintf(text, CONFIG_ENDPOINT_TEXT_MAX, "%s", e->host);
     else
         snprintf(text, CONFIG_ENDPOINT_TEXT_MAX, format, e->host, (unsigned)e->port);
+    return text;
 }
 
 bool endpoint_default_http(const struct endpoint *client, struct endpoint *out)
@@ -196,8 +207,7 @@ static bool parse_name_setting(const struct located_setting *p, struct bytes v, 
         return config_error_set(
             why, "%s must be 1 to %d letters, digits, '_', '.' or '-', not '%.*s'", p->location,
             CONFIG_NAME_MAX, (int)(v.len < 200 ? v.len : 200), (const char *)v.at);
-    memcpy(out, v.at, v.len);
-    out[v.len] = 0;
+    copy_to_str(out, CONFIG_NAME_MAX + 1, v);
     return true;
 }
 
@@ -215,8 +225,7 @@ static bool parse_path_setting(const struct located_setting *p, struct bytes v, 
                                 "%s begins with a quote; remove the quotes, or write ./%.*s if "
                                 "they are part of the name",
                                 p->location, (int)(v.len < 200 ? v.len : 200), (const char *)v.at);
-    memcpy(out, v.at, v.len);
-    out[v.len] = 0;
+    copy_to_str(out, CONFIG_PATH_MAX + 1, v);
     return true;
 }
 
@@ -411,12 +420,10 @@ static bool parse_setting_value(struct config *c, const struct located_setting *
 bool config_set_value(struct config *c, enum setting_id id, struct config_source source,
                       struct bytes value, struct config_error *why)
 {
-    char location[CONFIG_LOCATION_MAX];
-
     c->sources[id] = source;
     if (id == SETTING_DATA) c->data_verbatim[0] = 0;
-    config_format_location(c, id, location);
-    return parse_setting_value(c, &(struct located_setting){&settings[id], location}, value, why);
+    return parse_setting_value(
+        c, &(struct located_setting){&settings[id], config_location(c, id).at}, value, why);
 }
 
 void config_format_value(const struct config *c, enum setting_id id, char *out, size_t out_bytes)
@@ -472,82 +479,70 @@ void config_copy_limits(const struct config *c, struct server_limits *out)
 
 static void derive_peer_address(struct config *c, struct config_problems *problems)
 {
-    char location[CONFIG_LOCATION_MAX];
-
     if (is_explicitly_set(c, SETTING_PEER)) return;
-    config_format_location(c, SETTING_CLIENT, location);
     if (c->client.port + CONFIG_PEER_PORT_OFFSET > UINT16_MAX) {
         config_add_error(problems,
                          "%s: port %u is too high for the default peer port (client port + "
                          "%d); set --peer HOST:PORT",
-                         location, (unsigned)c->client.port, CONFIG_PEER_PORT_OFFSET);
+                         config_location(c, SETTING_CLIENT).at, (unsigned)c->client.port,
+                         CONFIG_PEER_PORT_OFFSET);
         return;
     }
     c->peer = c->client;
     c->peer.port = (uint16_t)(c->client.port + CONFIG_PEER_PORT_OFFSET);
 }
 
-/* Names the setting that determines the peer address. */
-static void format_peer_location(const struct config *c, char out[CONFIG_LOCATION_MAX])
+/* Returns the setting that determines the peer address. */
+static enum setting_id peer_setting(const struct config *c)
 {
-    config_format_location(c, is_explicitly_set(c, SETTING_PEER) ? SETTING_PEER : SETTING_CLIENT,
-                           out);
+    return is_explicitly_set(c, SETTING_PEER) ? SETTING_PEER : SETTING_CLIENT;
 }
 
 static void check_network_exposure(const struct config *c, struct config_problems *problems)
 {
-    char location[CONFIG_LOCATION_MAX];
-
     if (c->insecure) return;
-    config_format_location(c, SETTING_CLIENT, location);
     if (!is_explicitly_set(c, SETTING_PASSWORD_FILE) &&
         !is_explicitly_set(c, SETTING_INITIAL_USERS_FILE) && !endpoint_is_loopback(&c->client))
         config_add_error(problems,
                          "%s: %s is reachable from other machines, and there is no password; "
                          "set --password-file FILE, or --insecure if the network is trusted",
-                         location, c->client.host);
-    format_peer_location(c, location);
+                         config_location(c, SETTING_CLIENT).at, c->client.host);
     if (!is_explicitly_set(c, SETTING_CLUSTER_SECRET_FILE) && c->peer.host[0] != 0 &&
         !endpoint_is_loopback(&c->peer))
         config_add_error(problems,
                          "%s: the peer port on %s is reachable from other machines, and there "
                          "is no cluster secret; set --cluster-secret-file FILE (the same on "
                          "every server), or --insecure if the network is trusted",
-                         location, c->peer.host);
+                         config_location(c, peer_setting(c)).at, c->peer.host);
 }
 
 static void check_setting_conflicts(const struct config *c, struct config_problems *problems)
 {
-    char location[CONFIG_LOCATION_MAX];
-
-    format_peer_location(c, location);
     if (endpoints_overlap(&c->client, &c->peer))
         config_add_error(problems,
                          "%s: clients and peers cannot share port %u; change --client or --peer",
-                         location, (unsigned)c->client.port);
-    config_format_location(c, SETTING_REPLACE_LOST, location);
+                         config_location(c, peer_setting(c)).at, (unsigned)c->client.port);
     if (c->replace_lost && (c->name[0] == 0 || c->join[0] == 0))
         config_add_error(problems,
                          "%s requires --name and --join, which identify the member to replace "
                          "and its cluster",
-                         location);
-    config_format_location(c, SETTING_MEMORY, location);
+                         config_location(c, SETTING_REPLACE_LOST).at);
     if (c->memory_bytes > 0 && c->memory_bytes < CONFIG_MEMORY_MIN)
-        config_add_error(problems, "%s must be at least 64mb, or 0 for unlimited", location);
+        config_add_error(problems, "%s must be at least 64mb, or 0 for unlimited",
+                         config_location(c, SETTING_MEMORY).at);
 }
 
 static void warn_about_missing_units(const struct config *c, struct config_problems *problems)
 {
-    char location[CONFIG_LOCATION_MAX], value[SETTING_TEXT_MAX];
+    char value[SETTING_TEXT_MAX];
 
     for (enum setting_id id = 0; id < SETTINGS; id++) {
         if (!c->is_missing_unit[id]) continue;
-        config_format_location(c, id, location);
         config_format_value_with_unit(c, id, value, sizeof value);
         config_add_warning(problems,
                            "%s has no unit and is read as %s; add a unit (ms, s, m or h) to the "
                            "value",
-                           location, value);
+                           config_location(c, id).at, value);
     }
 }
 
@@ -561,9 +556,8 @@ static bool has_usable_hostname(const struct config *c)
     char text[CONFIG_ENDPOINT_TEXT_MAX];
 
     memcpy(named.host, c->machine_name, sizeof named.host);
-    endpoint_format(&named, text);
-    return endpoint_parse(bytes_of_str(text), &parsed) && !endpoint_is_loopback(&named) &&
-           !endpoint_is_wildcard(&named);
+    return endpoint_parse(bytes_of_str(endpoint_format(&named, text)), &parsed) &&
+           !endpoint_is_loopback(&named) && !endpoint_is_wildcard(&named);
 }
 
 /* Sets the advertised address to the listening address, unless the operator gave one. A
@@ -574,14 +568,12 @@ static void derive_advertised_address(struct config *c, enum setting_id listen_i
 {
     const struct endpoint *listened = (const void *)((const char *)c + field_offsets[listen_id]);
     struct endpoint *advertised = (void *)((char *)c + field_offsets[id]);
-    char location[CONFIG_LOCATION_MAX];
 
-    config_format_location(c, id, location);
     if (endpoint_is_wildcard(advertised))
         config_add_error(problems,
                          "%s: others cannot connect to the wildcard address %s; use an address "
                          "or the host name of this machine",
-                         location, advertised->host);
+                         config_location(c, id).at, advertised->host);
     if (is_explicitly_set(c, id)) return;
     *advertised = *listened;
     if (!endpoint_is_wildcard(listened)) return;
@@ -589,12 +581,11 @@ static void derive_advertised_address(struct config *c, enum setting_id listen_i
         memcpy(advertised->host, c->machine_name, sizeof advertised->host);
         return;
     }
-    config_format_location(c, is_explicitly_set(c, listen_id) ? listen_id : SETTING_CLIENT,
-                           location);
+    const enum setting_id source = is_explicitly_set(c, listen_id) ? listen_id : SETTING_CLIENT;
     config_add_error(problems,
                      "%s: others cannot connect to the wildcard address %s, and this machine "
                      "has no usable host name; set --%s HOST:PORT",
-                     location, listened->host, settings[id].name);
+                     config_location(c, source).at, listened->host, settings[id].name);
 }
 
 /* A server with a certificate requires TLS, unless the operator chose another mode. */

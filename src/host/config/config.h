@@ -143,11 +143,13 @@ struct config_error {
 
 /* Formats an error message into `why`, and returns false. */
 PRINTF_LIKE(2, 3) bool config_error_set(struct config_error *why, const char *format, ...);
+/* Returns true if `problems` has no error. Otherwise copies the first error to `why`. */
+MUST_USE bool config_has_no_error(const struct config_problems *problems, struct config_error *why);
 
 /* Parses "host:port" or "[::1]:port". Returns false if the text is invalid. */
 MUST_USE bool endpoint_parse(struct bytes text, struct endpoint *out);
-/* Formats an endpoint as "host:port", with brackets around an IPv6 address. */
-void endpoint_format(const struct endpoint *e, char text[CONFIG_ENDPOINT_TEXT_MAX]);
+/* Formats an endpoint as "host:port", with brackets around an IPv6 address. Returns `text`. */
+const char *endpoint_format(const struct endpoint *e, char text[CONFIG_ENDPOINT_TEXT_MAX]);
 /* Sets *out to the default HTTP address for a client address. Returns false if the port
  * would exceed 65535. */
 MUST_USE bool endpoint_default_http(const struct endpoint *client, struct endpoint *out);
@@ -168,10 +170,13 @@ void config_derive_and_validate(struct config *c, struct config_problems *proble
 
 /* Writes the name of a setting's environment variable, such as "SENNIT_LOG_LEVEL". */
 void config_env_variable_name(enum setting_id id, char out[CONFIG_VARIABLE_MAX]);
+/* A struct, so that a result can be used as an argument: config_location(c, id).at. */
+struct config_location {
+    char at[CONFIG_LOCATION_MAX];
+};
 /* Names a setting as the operator gave it, for the start of a message:
  * "sennit.conf:12: log-level", "SENNIT_LOG_LEVEL" or "--log-level". */
-void config_format_location(const struct config *c, enum setting_id id,
-                            char out[CONFIG_LOCATION_MAX]);
+struct config_location config_location(const struct config *c, enum setting_id id);
 
 /* Writes a flag's value in the format of CONFIG GET, so a time is in milliseconds without
  * a unit. The text is empty if the flag was not given, and SETTING_HIDDEN for a

@@ -66,45 +66,45 @@ static bool is_first_secret_missing(const struct config *c, enum setting_id id)
 void config_files_load_secret(const struct config *c, enum setting_id id, struct secret *out,
                               struct config_problems *problems)
 {
-    char location[CONFIG_LOCATION_MAX], details[PERMISSIONS_MAX], path[CONFIG_PATH_MAX + 1];
+    char details[PERMISSIONS_MAX], path[CONFIG_PATH_MAX + 1];
     struct config_error why;
 
     out->len = 0;
     config_format_value(c, id, path, sizeof path);
     if (path[0] == 0) return;
-    config_format_location(c, id, location);
     if (is_first_secret_missing(c, id)) {
-        config_add_error(problems, "%s requires %s", location,
+        config_add_error(problems, "%s requires %s", config_location(c, id).at,
                          settings[id].name + strlen("second-"));
         return;
     }
     if (!secret_load(path, out, &why)) {
         describe_denied_access(path, R_OK, details);
-        config_add_error(problems, "%s: %s%s", location, why.text, details);
+        config_add_error(problems, "%s: %s%s", config_location(c, id).at, why.text, details);
         return;
     }
     if (secret_looks_mistyped(out))
         config_add_warning(problems,
                            "%s: possible typo in %s: the whole first line is the secret, "
                            "including its quotes, spaces or leading #",
-                           location, path);
-    warn_if_world_accessible(location, path, problems);
+                           config_location(c, id).at, path);
+    warn_if_world_accessible(config_location(c, id).at, path, problems);
 }
 
 static void load_initial_users(const struct config *c, struct initial_users *out,
                                struct config_problems *problems)
 {
-    char location[CONFIG_LOCATION_MAX], details[PERMISSIONS_MAX];
+    char details[PERMISSIONS_MAX];
     struct config_error why;
 
     out->len = 0;
     if (c->initial_users_file[0] == 0) return;
-    config_format_location(c, SETTING_INITIAL_USERS_FILE, location);
     if (!initial_users_load(c->initial_users_file, out, &why)) {
         describe_denied_access(c->initial_users_file, R_OK, details);
-        config_add_error(problems, "%s: %s%s", location, why.text, details);
+        config_add_error(problems, "%s: %s%s", config_location(c, SETTING_INITIAL_USERS_FILE).at,
+                         why.text, details);
     }
-    warn_if_world_accessible(location, c->initial_users_file, problems);
+    warn_if_world_accessible(config_location(c, SETTING_INITIAL_USERS_FILE).at,
+                             c->initial_users_file, problems);
 }
 
 /* Reports an error if the data is in a directory that version 0.1.0 named by mistake.
@@ -113,37 +113,35 @@ static void load_initial_users(const struct config *c, struct initial_users *out
  * data. */
 static void check_legacy_data_path(const struct config *c, struct config_problems *problems)
 {
-    char legacy_path[CONFIG_PATH_MAX + 16], current_path[CONFIG_PATH_MAX + 16],
-        location[CONFIG_LOCATION_MAX];
+    char legacy_path[CONFIG_PATH_MAX + 16], current_path[CONFIG_PATH_MAX + 16];
 
     if (c->data_verbatim[0] == 0) return;
     snprintf(legacy_path, sizeof legacy_path, "%s/FORMAT", c->data_verbatim);
     snprintf(current_path, sizeof current_path, "%s/FORMAT", c->data);
     if (access(legacy_path, F_OK) != 0 || access(current_path, F_OK) == 0) return;
-    config_format_location(c, SETTING_DATA, location);
     config_add_error(problems,
                      "%s: the directory %.250s has no data. sennit 0.1.0 read the comment or "
                      "quotes on that line as part of the name, and kept data in '%.300s'; "
                      "rename that directory to the configured name, then start again",
-                     location, c->data, c->data_verbatim);
+                     config_location(c, SETTING_DATA).at, c->data, c->data_verbatim);
 }
 
 /* Reports an error if the audit log has the same file as another setting. */
 static void check_audit_file_is_distinct(const struct config *c, struct config_problems *problems)
 {
-    char location[CONFIG_LOCATION_MAX], path[CONFIG_PATH_MAX + 1];
+    char path[CONFIG_PATH_MAX + 1];
     struct stat audit, st;
 
     if (stat(c->audit_file, &audit) != 0 || !S_ISREG(audit.st_mode)) return;
-    config_format_location(c, SETTING_AUDIT_FILE, location);
     for (enum setting_id id = 0; id < SETTINGS; id++) {
         if (settings[id].kind != SETTING_IS_PATH || id == SETTING_AUDIT_FILE) continue;
         config_format_value(c, id, path, sizeof path);
         if (stat(path, &st) == 0 && st.st_dev == audit.st_dev && st.st_ino == audit.st_ino)
             config_add_error(problems, "%s: %s is also the file of %s; choose another file",
-                             location, c->audit_file, settings[id].name);
+                             config_location(c, SETTING_AUDIT_FILE).at, c->audit_file,
+                             settings[id].name);
     }
-    warn_if_world_accessible(location, c->audit_file, problems);
+    warn_if_world_accessible(config_location(c, SETTING_AUDIT_FILE).at, c->audit_file, problems);
 }
 
 void config_files_load(const struct config *c, struct config_secrets *out,
@@ -162,39 +160,38 @@ void config_files_load(const struct config *c, struct config_secrets *out,
 
 static void check_data_directory(const struct config *c, struct config_problems *problems)
 {
-    char location[CONFIG_LOCATION_MAX], details[PERMISSIONS_MAX], copy[CONFIG_PATH_MAX + 1];
+    char details[PERMISSIONS_MAX], copy[CONFIG_PATH_MAX + 1];
     struct stat st;
 
-    config_format_location(c, SETTING_DATA, location);
     const bool exists = stat(c->data, &st) == 0;
     if (exists && !S_ISDIR(st.st_mode)) {
-        config_add_error(problems, "%s: %s is not a directory", location, c->data);
+        config_add_error(problems, "%s: %s is not a directory", config_location(c, SETTING_DATA).at,
+                         c->data);
         return;
     }
     memcpy(copy, c->data, sizeof copy);
     const char *directory = exists ? c->data : dirname(copy);
     if (!exists && (stat(directory, &st) == 0 ? !S_ISDIR(st.st_mode) : errno != EACCES)) {
         config_add_error(problems, "%s: the parent directory of %s does not exist; create it first",
-                         location, c->data);
+                         config_location(c, SETTING_DATA).at, c->data);
     } else if (access(directory, W_OK | X_OK) != 0) {
         const int error = errno;
         describe_denied_access(directory, W_OK | X_OK, details);
         /* Only warn about the default data path: it is relative, and the server may run in a
          * different working directory than this check. */
         const bool is_default = c->sources[SETTING_DATA].origin == CONFIG_FROM_DEFAULT;
-        (is_default ? config_add_warning
-                    : config_add_error)(problems, "%s: cannot write to %s: %s%s", location,
-                                        directory, strerror(error), details);
+        (is_default ? config_add_warning : config_add_error)(
+            problems, "%s: cannot write to %s: %s%s", config_location(c, SETTING_DATA).at,
+            directory, strerror(error), details);
     }
 }
 
 static void check_audit_file(const struct config *c, struct config_problems *problems)
 {
-    char location[CONFIG_LOCATION_MAX], details[PERMISSIONS_MAX], copy[CONFIG_PATH_MAX + 1];
+    char details[PERMISSIONS_MAX], copy[CONFIG_PATH_MAX + 1];
     struct stat st;
 
     if (c->audit_file[0] == 0) return;
-    config_format_location(c, SETTING_AUDIT_FILE, location);
     memcpy(copy, c->audit_file, sizeof copy);
     const bool exists = stat(copy, &st) == 0;
     const char *path = exists || errno != ENOENT ? copy : dirname(copy);
@@ -202,13 +199,14 @@ static void check_audit_file(const struct config *c, struct config_problems *pro
     /* The server creates its data directory before it opens the audit log. */
     const bool is_in_data = !exists && strcmp(path, c->data) == 0;
     if (exists && (S_ISDIR(st.st_mode) || S_ISSOCK(st.st_mode))) {
-        config_add_error(problems, "%s: %s is a %s; name a file", location, path,
+        config_add_error(problems, "%s: %s is a %s; name a file",
+                         config_location(c, SETTING_AUDIT_FILE).at, path,
                          S_ISDIR(st.st_mode) ? "directory" : "socket");
     } else if (!is_in_data && access(path, mode) != 0) {
         const int error = errno;
         describe_denied_access(path, mode, details);
-        config_add_error(problems, "%s: cannot write to %s: %s%s", location, path, strerror(error),
-                         details);
+        config_add_error(problems, "%s: cannot write to %s: %s%s",
+                         config_location(c, SETTING_AUDIT_FILE).at, path, strerror(error), details);
     }
 }
 
@@ -230,7 +228,7 @@ static bool mode_allows_reading(const struct stat *st, uid_t uid)
  * runs as that user, so a check that root runs would otherwise miss the error. */
 static void check_data_owner_can_read(const struct config *c, struct config_problems *problems)
 {
-    char location[CONFIG_LOCATION_MAX], user[USER_MAX], path[CONFIG_PATH_MAX + 1];
+    char user[USER_MAX], path[CONFIG_PATH_MAX + 1];
     struct stat data, st;
 
     if (stat(c->data, &data) != 0 || data.st_uid == 0 || data.st_uid == geteuid()) return;
@@ -239,11 +237,10 @@ static void check_data_owner_can_read(const struct config *c, struct config_prob
         if (settings[id].kind != SETTING_IS_PATH || id == SETTING_DATA) continue;
         config_format_value(c, id, path, sizeof path);
         if (stat(path, &st) != 0 || mode_allows_reading(&st, data.st_uid)) continue;
-        config_format_location(c, id, location);
         config_add_warning(problems,
                            "%s: user %s, who owns the data directory, cannot read %s (mode "
                            "%04o); change the owner or group of the file",
-                           location, user, path, (unsigned)(st.st_mode & 07777));
+                           config_location(c, id).at, user, path, (unsigned)(st.st_mode & 07777));
     }
 }
 

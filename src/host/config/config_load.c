@@ -52,17 +52,16 @@ static bool load_config_file(struct config *c, struct config_problems *problems)
 {
     uint8_t *raw = malloc_or_exit(CONFIG_FILE_MAX),
             *text = malloc_or_exit(TEXT_DECODED_BYTES_MAX(CONFIG_FILE_MAX));
-    char location[CONFIG_LOCATION_MAX];
     size_t len = 0;
 
     const char *problem = config_read_file(c->config_file, raw, CONFIG_FILE_MAX, &len)
                               ? text_file_decode((struct bytes){raw, len}, text, &len)
                               : strerror(errno);
-    config_format_location(c, SETTING_CONFIG, location);
     if (problem == NULL)
         config_parse_text(c, (struct bytes){text, len}, problems);
     else
-        config_add_error(problems, "%s: cannot read %.600s: %s", location, c->config_file, problem);
+        config_add_error(problems, "%s: cannot read %.600s: %s",
+                         config_location(c, SETTING_CONFIG).at, c->config_file, problem);
     free(raw);
     free(text);
     return problem == NULL;
@@ -92,7 +91,6 @@ static void find_config_file(struct config *c, int n, const char *const *args)
 static void derive_memory_defaults(struct config *c, struct config_problems *problems)
 {
     const struct memory_size *available = &c->available_memory;
-    char location[CONFIG_LOCATION_MAX];
 
     memory_size_detect("/proc/self", &c->available_memory);
     const uint64_t half = available->bytes / 2 >> 20 << 20;
@@ -100,13 +98,12 @@ static void derive_memory_defaults(struct config *c, struct config_problems *pro
     if (c->read_cache_bytes_max == CONFIG_MEMORY_HALF)
         c->read_cache_bytes_max = half > 0 ? half : server_limits_default().read_cache_bytes_max;
 
-    config_format_location(c, SETTING_MEMORY, location);
     if (available->limit_file[0] != 0 && c->memory_bytes >= available->bytes)
         config_add_warning(problems,
                            "%s is not below the limit of %llu MB in %.400s, so the kernel may "
                            "kill the server; lower the setting or raise that limit",
-                           location, (unsigned long long)(available->bytes >> 20),
-                           available->limit_file);
+                           config_location(c, SETTING_MEMORY).at,
+                           (unsigned long long)(available->bytes >> 20), available->limit_file);
 }
 
 void config_load(struct config *c, int n, const char *const *args, struct config_problems *problems)
@@ -132,9 +129,8 @@ bool config_load_changes(struct config *c, const bool may_change[SETTINGS],
     struct config_problems *problems = calloc_or_exit(1, sizeof *problems);
     config_init_defaults(&file);
     memcpy(file.config_file, c->config_file, sizeof file.config_file);
-    bool ok = load_config_file(&file, problems) && problems->n_errors == 0;
-    for (unsigned i = problems->n_listed; i-- > 0;)
-        if (problems->listed[i].is_error) config_error_set(why, "%s", problems->listed[i].text);
+    (void)load_config_file(&file, problems);
+    bool ok = config_has_no_error(problems, why);
     free(problems);
     for (enum setting_id id = 0; ok && id < SETTINGS; id++) {
         if (!may_change[id] || file.file_hashes[id] == c->file_hashes[id]) continue;

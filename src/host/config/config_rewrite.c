@@ -98,7 +98,6 @@ static void mark_setting_saved(struct config_rewrite *r, enum setting_id id)
 {
     const struct rewrite_entry *saved = &r->run.entries[id];
     const size_t len = strlen(r->reply);
-    char location[CONFIG_LOCATION_MAX];
 
     r->entries[id].known_hash = hash64(bytes_of_str(saved->value));
     if (strcmp(r->entries[id].value, saved->value) == 0) r->entries[id].is_unsaved = false;
@@ -110,16 +109,15 @@ static void mark_setting_saved(struct config_rewrite *r, enum setting_id id)
                   ? "; the file had been edited to another value, which is now a comment"
                   : "");
     if (r->config->sources[id].origin <= CONFIG_FROM_FILE) return;
-    config_format_location(r->config, id, location);
     log_linef(r->log, LOG_WARNING,
               "saved setting overridden: %s takes precedence over the config file; remove "
               "it before the next start",
-              location);
+              config_location(r->config, id).at);
     snprintf(r->reply + len, sizeof r->reply - len, "%s%s",
              strcmp(r->reply, "OK") == 0 ? " but at the next start the saved values are "
                                            "overridden by "
                                          : ", ",
-             location);
+             config_location(r->config, id).at);
 }
 
 static void finish_rewrite(struct config_rewrite *r)

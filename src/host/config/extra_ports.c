@@ -49,24 +49,22 @@ static void check_listening_address(const struct config *c, enum client_port por
 {
     const struct endpoint *address = &c->extra_client[port];
     const char *other = find_conflicting_flag(c, port);
-    char location[CONFIG_LOCATION_MAX];
 
-    config_format_location(c, ports[port].listen, location);
     if (other != NULL)
         config_add_error(problems, "%s: port %u is also the port of %s; choose another port",
-                         location, (unsigned)address->port, other);
+                         config_location(c, ports[port].listen).at, (unsigned)address->port, other);
     if (!c->insecure && c->password_file[0] == 0 && c->initial_users_file[0] == 0 &&
         !endpoint_is_loopback(address))
         config_add_error(problems,
                          "%s: %s is reachable from other machines, and there is no password; "
                          "set --password-file FILE, or --insecure if the network is trusted",
-                         location, address->host);
+                         config_location(c, ports[port].listen).at, address->host);
     if (port == PORT_SENTINEL && c->present == PRESENT_CLUSTER &&
         c->extra_client[PORT_STANDALONE].port == 0)
         config_add_error(problems,
                          "%s would send Sentinel clients to --client, which looks like a Redis "
                          "Cluster; set --standalone-client HOST:PORT",
-                         location);
+                         config_location(c, ports[port].listen).at);
 }
 
 /* Derives an advertised address that the operator has not given. A port that listens where the
@@ -87,19 +85,21 @@ static void check_advertised_address(const struct config *c, enum client_port po
 {
     const struct endpoint *advertised = &c->advertise_extra_client[port];
     const bool is_given = c->sources[ports[port].advertise].origin != CONFIG_FROM_DEFAULT;
-    char location[CONFIG_LOCATION_MAX], text[CONFIG_ENDPOINT_TEXT_MAX];
+    const enum setting_id id = is_given ? ports[port].advertise : ports[port].listen;
+    char text[CONFIG_ENDPOINT_TEXT_MAX];
 
-    config_format_location(c, is_given ? ports[port].advertise : ports[port].listen, location);
-    endpoint_format(advertised, text);
     if (c->extra_client[port].port == 0)
-        config_add_warning(problems, "%s has no effect without %s", location, ports[port].flag);
+        config_add_warning(problems, "%s has no effect without %s", config_location(c, id).at,
+                           ports[port].flag);
     else if (endpoint_is_wildcard(advertised))
         config_add_error(problems,
                          "%s: others cannot connect to the wildcard address %s; set --%s to an "
                          "address or the host name of this machine",
-                         location, advertised->host, settings[ports[port].advertise].name);
-    else if (strlen(text) > META_ADDRESS_MAX)
-        config_add_error(problems, "%s can have at most %d bytes", location, META_ADDRESS_MAX);
+                         config_location(c, id).at, advertised->host,
+                         settings[ports[port].advertise].name);
+    else if (strlen(endpoint_format(advertised, text)) > META_ADDRESS_MAX)
+        config_add_error(problems, "%s can have at most %d bytes", config_location(c, id).at,
+                         META_ADDRESS_MAX);
 }
 
 void config_derive_extra_ports(struct config *c, struct config_problems *problems)

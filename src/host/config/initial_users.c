@@ -175,5 +175,5 @@ void initial_users_check_at_reload(struct reload *reload)
 {
     reload_register(reload, RELOAD_INITIAL_USERS,
                     &(struct reloader){"initial-users-file, which the next start needs", check_file,
-                                       discard_checked_users, free, NULL, NULL});
+                                       discard_checked_users, free, NULL});
 }

@@ -101,7 +101,6 @@ static void record_reload_failure(struct reload *r, enum reload_kind kind)
         log_linef(r->log, LOG_ERROR, "cannot reload %s: %s; the previous state stays in use",
                   g->reloader.description, text);
     memcpy(g->error, text, sizeof text);
-    if (g->reloader.on_failure != NULL) g->reloader.on_failure(g->reloader.ctx, text);
 }
 
 static void install_each_result(struct reload *r)

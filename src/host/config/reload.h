@@ -28,8 +28,6 @@ struct reloader {
     bool (*install)(void *ctx, void *loaded);
     /* Frees a result of load() that is not installed. */
     void (*discard)(void *loaded);
-    /* Reports that a reload from reload_request() has failed. May be NULL. */
-    void (*on_failure)(void *ctx, const char *why);
     void *ctx;
 };
 

@@ -5,6 +5,7 @@
 #include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <libgen.h>
 #include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -45,15 +46,7 @@ static bool ensure_data_directory(const char *path, struct data_dir_error *why)
     char parent[DATA_DIR_PATH_MAX];
 
     snprintf(parent, sizeof parent, "%s", path);
-    size_t len = strlen(parent);
-    while (len > 1 && parent[len - 1] == '/')
-        parent[--len] = 0;
-    char *slash = strrchr(parent, '/');
-    if (slash == NULL)
-        snprintf(parent, sizeof parent, ".");
-    else
-        slash[slash == parent] = 0;
-    if (access(parent, F_OK) != 0 && (errno == ENOENT || errno == ENOTDIR))
+    if (access(dirname(parent), F_OK) != 0 && (errno == ENOENT || errno == ENOTDIR))
         return data_dir_error_set(
             why, 2, "--data %s: the parent directory does not exist; create it first", path);
     if (!ensure_directory(path, why)) return false;

@@ -16,6 +16,7 @@
 #include <unistd.h>
 
 #include "host/disk/rollback.h"
+#include "host/os/clock.h"
 
 enum { MEASURE_INTERVAL_S = 2, STALE_AFTER_S = 30, STAT_BLOCK_BYTES = 512 };
 
@@ -25,14 +26,6 @@ static DIR *wal_dir, *store_dir, *fd_dir;
 static int statm_fd;
 /* The operator may delete this directory, so it is opened for each count. */
 static char rollback_dir[DATA_DIR_PATH_MAX];
-
-static int64_t monotonic_s(void)
-{
-    struct timespec now;
-
-    check(clock_gettime(CLOCK_MONOTONIC, &now) == 0);
-    return now.tv_sec;
-}
 
 /* ---- measurements: each returns -1 if it fails ---- */
 
@@ -126,7 +119,7 @@ static struct measurement {
     const char *name;
     int64_t (*measure)(void);
     _Atomic int64_t value;
-    _Atomic int64_t valid_until_s; /* When the measurement expires; 0 before the first one. */
+    _Atomic uint64_t valid_until_ns; /* When the measurement expires; 0 before the first one. */
 } measurements[] = {
     {.name = "disk_free_bytes", .measure = measure_disk_free_bytes},
     {.name = "disk_size_bytes", .measure = measure_disk_size_bytes},
@@ -146,7 +139,7 @@ static void *usage_thread_main(void *unused)
             const int64_t value = m->measure();
             if (value < 0) continue;
             m->value = value;
-            m->valid_until_s = monotonic_s() + STALE_AFTER_S;
+            m->valid_until_ns = clock_coarse_ns() + STALE_AFTER_S * NS_PER_SEC;
         }
         sleep(MEASURE_INTERVAL_S);
         rollback_recount_files(rollback_dir);
@@ -179,7 +172,7 @@ bool usage_get_info_field(const char *name, char *out, size_t out_bytes)
     }
     for (struct measurement *m = measurements; m < measurements + MEASUREMENTS; m++) {
         if (strcmp(name, m->name) != 0) continue;
-        if (monotonic_s() >= m->valid_until_s) return false;
+        if (clock_coarse_ns() >= m->valid_until_ns) return false;
         snprintf(out, out_bytes, "%lld", (long long)m->value);
         return true;
     }

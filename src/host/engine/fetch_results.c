@@ -44,9 +44,7 @@ struct fetch_results {
 
 struct fetch_results *fetch_results_new(void)
 {
-    struct fetch_results *f = calloc_or_exit(1, sizeof *f);
-
-    return f;
+    return calloc_or_exit(1, sizeof(struct fetch_results));
 }
 
 void fetch_results_free(struct fetch_results *f)

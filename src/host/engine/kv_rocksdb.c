@@ -96,6 +96,16 @@ uint64_t rocks_get_int_property(const struct kv_rocksdb *e, const char *name)
     return rocksdb_property_int(e->db, name, &value) == 0 ? value : 0;
 }
 
+char *rocks_flush(struct kv_rocksdb *e)
+{
+    rocksdb_flushoptions_t *options = rocksdb_flushoptions_create();
+    char *text = NULL;
+
+    rocksdb_flush(e->db, options, &text);
+    rocksdb_flushoptions_destroy(options);
+    return text;
+}
+
 /* ---- the identity file ---- */
 
 int rocks_save_identity(struct kv_rocksdb *e, uint64_t commit, const struct bytes *record)

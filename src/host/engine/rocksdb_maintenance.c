@@ -152,16 +152,11 @@ int rocks_start_maintenance(struct kv_rocksdb *e)
  * a table file destroys one block, but in the log it would destroy the whole store. */
 void rocks_stop_maintenance(struct kv_rocksdb *e)
 {
-    char *text = NULL;
-
     if (!e->has_maintenance_thread) return;
     check(pthread_mutex_lock(&e->lock) == 0);
     e->is_closing = true;
     check(pthread_cond_signal(&e->wake) == 0);
     check(pthread_mutex_unlock(&e->lock) == 0);
     check(pthread_join(e->maintenance_thread, NULL) == 0);
-    rocksdb_flushoptions_t *options = rocksdb_flushoptions_create();
-    rocksdb_flush(e->db, options, &text);
-    rocksdb_flushoptions_destroy(options);
-    rocksdb_free(text);
+    rocksdb_free(rocks_flush(e));
 }

@@ -106,13 +106,8 @@ static void delete_files_of_removed_prefixes(struct kv_rocksdb *e)
  * written. */
 static bool flush_write_buffers(struct kv_rocksdb *e)
 {
-    rocksdb_flushoptions_t *options = rocksdb_flushoptions_create();
-    char *text = NULL;
-
     (void)rocks_ensure_disk_space(e, rocks_get_int_property(e, "rocksdb.cur-size-all-mem-tables"));
-    rocksdb_flush(e->db, options, &text);
-    rocksdb_flushoptions_destroy(options);
-    if (rocks_error_to_errno(text) != 0) return false;
+    if (rocks_error_to_errno(rocks_flush(e)) != 0) return false;
     for (uint32_t i = 0; i < FLUSH_STEPS; i++) {
         if (rocks_get_int_property(e, "rocksdb.num-immutable-mem-table") == 0) return true;
         usleep(FLUSH_STEP_US);

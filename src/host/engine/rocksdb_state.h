@@ -128,6 +128,8 @@ int rocks_read_file(const char *path, uint8_t *out, uint64_t len);
 /* ---- kv_rocksdb.c ---- */
 /* Returns an integer property of the database, or 0. */
 uint64_t rocks_get_int_property(const struct kv_rocksdb *e, const char *name);
+/* Flushes the write buffers. Returns NULL, or an error text of RocksDB. */
+MUST_USE char *rocks_flush(struct kv_rocksdb *e);
 /* Sets has_corrupt_file, also in the identity file. */
 void rocks_mark_corrupt(struct kv_rocksdb *e);
 /* Updates the identity file. `commit` is 0 and `record` NULL if they have not changed. Returns

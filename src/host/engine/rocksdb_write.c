@@ -682,14 +682,9 @@ int kv_rocksdb_run_job(void *engine, struct kv_job *job)
  * numbers, so nothing would show that a corrupt log has lost one. */
 static int flush_copied_records(struct kv_rocksdb *e)
 {
-    char *text = NULL;
-
     if (!rocks_ensure_disk_space(e, rocks_get_int_property(e, "rocksdb.cur-size-all-mem-tables")))
         return ENOSPC;
-    rocksdb_flushoptions_t *options = rocksdb_flushoptions_create();
-    rocksdb_flush(e->db, options, &text);
-    rocksdb_flushoptions_destroy(options);
-    return rocks_error_to_errno(text);
+    return rocks_error_to_errno(rocks_flush(e));
 }
 
 int kv_rocksdb_finish_copy(struct kv_rocksdb *e, uint64_t commit)

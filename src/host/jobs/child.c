@@ -80,18 +80,13 @@ static int spawn(pid_t *pid, const char *const *args, int stdout_fd, int stderr_
     return error;
 }
 
-bool child_start(struct child *c, const char *const *args)
-{
-    return child_start_with_result_fd(c, args, -1);
-}
-
-bool child_start_with_result_fd(struct child *c, const char *const *args, int fd)
+bool child_start(struct child *c, const char *const *args, int result_fd)
 {
     int pipes[2][2] = {{-1, -1}, {-1, -1}};
 
     signal(SIGCHLD, SIG_DFL); /* An inherited SIG_IGN would discard the exit code. */
     const int error = pipe2(pipes[0], O_CLOEXEC) == 0 && pipe2(pipes[1], O_CLOEXEC) == 0
-                          ? spawn(&c->pid, args, pipes[0][1], pipes[1][1], fd)
+                          ? spawn(&c->pid, args, pipes[0][1], pipes[1][1], result_fd)
                           : errno;
     for (size_t i = 0; i < 2 && pipes[i][0] >= 0; i++) {
         c->outputs[i] = (struct child_output){.fd = pipes[i][0]};

@@ -27,11 +27,9 @@ struct child {
     char error[CHILD_LINE_MAX]; /* The last error message, or why the process has ended. */
 };
 
-/* Starts the process with the arguments in `args`, which ends with NULL. Returns false and sets
- * `error` on failure. */
-MUST_USE bool child_start(struct child *c, const char *const *args);
-/* Works like child_start(), and passes `fd` to the process as CHILD_RESULT_FD. */
-MUST_USE bool child_start_with_result_fd(struct child *c, const char *const *args, int fd);
+/* Starts the process with the arguments in `args`, which ends with NULL. Passes `result_fd` to the
+ * process as CHILD_RESULT_FD, unless it is -1. Returns false and sets `error` on failure. */
+MUST_USE bool child_start(struct child *c, const char *const *args, int result_fd);
 /* Logs a limited amount of output. If the process has ended, returns true and sets *exit_code,
  * which is -1 after a signal. */
 bool child_poll(struct child *c, int *exit_code);

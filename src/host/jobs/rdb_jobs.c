@@ -117,7 +117,7 @@ static bool start_process(struct rdb_jobs *j, struct rdb_process *p, const char 
     (void)fcntl(ends[0], F_SETPIPE_SZ, PIPE_BYTES); /* A smaller pipe is only slower. */
     p->pipe = ends[0];
     p->is_abandoned = false;
-    const bool has_started = child_start_with_result_fd(&p->child, args, ends[1]);
+    const bool has_started = child_start(&p->child, args, ends[1]);
     close(ends[1]);
     if (has_started)
         uv_timer_start(&j->timer, on_timer, POLL_MS, POLL_MS);
@@ -146,8 +146,10 @@ static bool start_export(struct rdb_jobs *j, struct rdb_process *p, const char *
 
 /* ---- struct rdb_host ---- */
 
-const char *rdb_jobs_save(struct rdb_jobs *j, uint64_t *request)
+static const char *poll_save(void *jobs, uint64_t *request)
 {
+    struct rdb_jobs *j = jobs;
+
     if (*request == 0) {
         if (j->save.child.pid != 0) return "ERR Background save already in progress";
         *request = ++j->n_started;
@@ -157,9 +159,9 @@ const char *rdb_jobs_save(struct rdb_jobs *j, uint64_t *request)
     return j->n_finished >= *request ? j->save.reply : NULL;
 }
 
-int64_t rdb_jobs_last_save_s(const struct rdb_jobs *j)
+static int64_t get_last_save_s(void *jobs)
 {
-    return j->last_save_s;
+    return ((const struct rdb_jobs *)jobs)->last_save_s;
 }
 
 /* Returns the size of a reply to SYNC. The process writes the first line atomically. */
@@ -179,10 +181,11 @@ static bool is_transfer_complete(const struct rdb_jobs *j)
     return j->transfer_bytes > 0 && j->transferred_bytes == j->transfer_bytes;
 }
 
-const char *rdb_jobs_read_transfer(struct rdb_jobs *j, uint64_t *request, bool only_functions,
-                                   struct buf *out)
+static const char *read_transfer(void *jobs, uint64_t *request, bool only_functions,
+                                 struct buf *out)
 {
     static uint8_t chunk[READ_BYTES];
+    struct rdb_jobs *j = jobs;
     struct rdb_process *p = &j->transfer;
 
     if (*request == 0) {
@@ -204,8 +207,9 @@ const char *rdb_jobs_read_transfer(struct rdb_jobs *j, uint64_t *request, bool o
     return is_transfer_complete(j) ? "OK" : NULL;
 }
 
-void rdb_jobs_end_transfer(struct rdb_jobs *j)
+static void end_transfer(void *jobs)
 {
+    struct rdb_jobs *j = jobs;
     struct rdb_process *p = &j->transfer;
 
     p->is_abandoned = true;
@@ -234,11 +238,12 @@ static void init_process(struct rdb_jobs *j, struct rdb_process *p, const char *
     snprintf(p->path, sizeof p->path, "%s/%s", j->config->data, file);
 }
 
-struct rdb_jobs *rdb_jobs_new(struct loop *loop, const struct config *config)
+struct rdb_jobs *rdb_jobs_new(struct loop *loop, const struct config *config, struct rdb_host *out)
 {
     struct rdb_jobs *j = calloc_or_exit(1, sizeof *j);
     struct stat file;
 
+    *out = (struct rdb_host){poll_save, get_last_save_s, read_transfer, end_transfer, j};
     j->loop = loop;
     j->log = loop->log;
     j->config = config;

@@ -11,14 +11,9 @@
 
 struct rdb_jobs;
 
-/* Returns the jobs of a server. Removes the files of exports that a crash has interrupted. */
-struct rdb_jobs *rdb_jobs_new(struct loop *loop, const struct config *config);
-/* These functions implement struct rdb_host. */
-const char *rdb_jobs_save(struct rdb_jobs *j, uint64_t *request);
-int64_t rdb_jobs_last_save_s(const struct rdb_jobs *j);
-const char *rdb_jobs_read_transfer(struct rdb_jobs *j, uint64_t *request, bool only_functions,
-                                   struct buf *out);
-void rdb_jobs_end_transfer(struct rdb_jobs *j);
+/* Returns the jobs of a server, and fills in their interface *out. Removes the files of exports
+ * that a crash has interrupted. */
+struct rdb_jobs *rdb_jobs_new(struct loop *loop, const struct config *config, struct rdb_host *out);
 /* Writes an INFO field such as rdb_saves. Returns false if the field is unknown or absent. */
 bool rdb_jobs_get_info_field(const struct rdb_jobs *j, const char *name, char *out,
                              size_t out_bytes);

@@ -139,7 +139,7 @@ static void start_process(struct supervisor *v, struct job *job)
     job->started_ms = job->heartbeat_ms = now_ms(v);
     job->was_writable = !job->order.is_mirror;
     job->child.log = is_check ? NULL : v->loop->log;
-    if (!child_start(&job->child, l.args))
+    if (!child_start(&job->child, l.args, -1))
         on_failure(v, job);
     else if (!is_check)
         log_linef(v->loop->log, LOG_INFO, "%s: job started with epoch %u, process %ld",
@@ -155,7 +155,7 @@ static void start_unregistering(struct supervisor *v, struct job *job)
     job->heartbeat_ms = now_ms(v);
     command_line_for_mirror(&l, &v->last_mirror, v->loop->admin.path, job->n_starts - 1);
     command_line_add(&l, "--unregister");
-    job->is_stopping = child_start(&job->child, l.args);
+    job->is_stopping = child_start(&job->child, l.args, -1);
     job->due_ms = job->is_stopping ? now_ms(v) + STOP_TIMEOUT_MS : 0;
 }
 
@@ -271,7 +271,7 @@ struct supervisor *supervisor_new(struct loop *loop)
     v->timer.data = v;
     reload_register(loop->reload, RELOAD_JOBS,
                     &(struct reloader){"the settings of backup-to and mirror-from",
-                                       load_files_hashes, install_settings, free, NULL, v});
+                                       load_files_hashes, install_settings, free, v});
     (void)install_settings(v, load_files_hashes(v, current_config(v), NULL));
     return v;
 }

@@ -151,9 +151,8 @@ static void set_advertised_address(struct http_listener *h, const struct config 
 
     if (endpoint_is_wildcard(&address) || strcmp(address.host, c->client.host) == 0)
         memcpy(address.host, c->advertise_client.host, sizeof address.host);
-    endpoint_format(&address, text);
     snprintf(h->advertised, sizeof h->advertised, "%s%s",
-             c->tls_clients == TLS_OFF ? "" : "https://", text);
+             c->tls_clients == TLS_OFF ? "" : "https://", endpoint_format(&address, text));
 }
 
 bool http_listener_open(struct loop *loop, const struct config *c, char why[LOOP_ERROR_MAX])
@@ -174,9 +173,4 @@ bool http_listener_open(struct loop *loop, const struct config *c, char why[LOOP
     http_listener_close(loop);
     if (is_default) warn_without_http(loop, why);
     return is_default;
-}
-
-const char *loop_advertised_http_address(const struct loop *loop)
-{
-    return loop->http.advertised;
 }

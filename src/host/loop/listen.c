@@ -131,10 +131,8 @@ bool listeners_bind(struct listeners *l, struct loop *loop, const struct endpoin
  * (127.0.0.1, ::1)". */
 static void format_bound_addresses(const struct listeners *l, char text[LOOP_ERROR_MAX])
 {
-    size_t len;
+    size_t len = strlen(endpoint_format(&l->endpoint, text));
 
-    endpoint_format(&l->endpoint, text);
-    len = strlen(text);
     for (uint32_t i = 0, n_listed = 0; i < l->n; i++) {
         struct sockaddr_storage at;
         char name[INET6_ADDRSTRLEN];

@@ -522,11 +522,6 @@ void loop_reload_all(const struct loop *loop)
     reload_request_all(loop->reload);
 }
 
-struct reload *loop_get_reload_state(const struct loop *loop)
-{
-    return loop->reload;
-}
-
 /* Wakes the loop. The other threads call this when they have results. */
 static void wake_event_loop(void *ctx)
 {

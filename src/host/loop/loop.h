@@ -75,8 +75,6 @@ int loop_run(struct loop *loop, struct server *server);
 void loop_defer_sighup(void);
 /* Starts to reopen the audit log and to reload every file, as SIGHUP does. */
 void loop_reload_all(const struct loop *loop);
-/* Returns the state with which the loop reloads files on SIGHUP. */
-struct reload *loop_get_reload_state(const struct loop *loop);
 /* Writes the value of an INFO field about TLS connections. Returns false if the field is
  * unknown, or if the server has no certificate. */
 bool loop_get_tls_info_field(const struct loop *loop, const char *name, char *out,
@@ -85,8 +83,5 @@ bool loop_get_tls_info_field(const struct loop *loop, const char *name, char *ou
  * in seconds. Thread 0 is the event loop. Returns false if there is no such value. */
 bool loop_get_thread_info_field(const struct loop *loop, const char *name, char *out,
                                 size_t out_bytes);
-/* Returns the HTTP address for other machines: "host:port", "https://host:port" with TLS,
- * or "" without HTTP. */
-const char *loop_advertised_http_address(const struct loop *loop);
 /* Waits for the threads to finish their queued work, and frees the loop. */
 void loop_free(struct loop *loop);

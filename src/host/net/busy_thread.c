@@ -13,6 +13,7 @@
 
 #include "host/net/net.h"
 #include "host/os/allocation.h"
+#include "host/os/clock.h"
 
 enum { NOTICE_BYTES_MAX = 64 };
 
@@ -60,18 +61,10 @@ struct loop_sample {
     uint64_t phase, cpu_ns, at_ns;
 };
 
-static uint64_t read_clock_ns(clockid_t clock)
-{
-    struct timespec t;
-
-    check(clock_gettime(clock, &t) == 0);
-    return (uint64_t)t.tv_sec * NS_PER_SEC + (uint64_t)t.tv_nsec;
-}
-
 static struct loop_sample sample_event_loop(struct busy_thread *t)
 {
-    return (struct loop_sample){atomic_load(&t->phase), read_clock_ns(t->loop_cpu_clock),
-                                read_clock_ns(CLOCK_MONOTONIC)};
+    return (struct loop_sample){atomic_load(&t->phase), clock_read_ns(t->loop_cpu_clock),
+                                clock_read_ns(CLOCK_MONOTONIC)};
 }
 
 /* Encrypts and sends a notice. TLS records have sequence numbers, so a record that is

@@ -49,10 +49,7 @@ void conn_set_deadline(struct host_conn *c, uint64_t ms)
 
     conn_clear_deadline(c);
     c->deadline_ns = clock_monotonic_ns() + ms * NS_PER_MS;
-    c->timed_next = net->timed_conns;
-    c->timed_link = &net->timed_conns;
-    if (c->timed_next != NULL) c->timed_next->timed_link = &c->timed_next;
-    net->timed_conns = c;
+    dlist_append(&net->timed_conns, &c->in_timed);
     if (!uv_is_active((uv_handle_t *)&net->deadline_timer))
         uv_timer_start(&net->deadline_timer, on_deadline_timer, DEADLINE_CHECK_MS,
                        DEADLINE_CHECK_MS);
@@ -60,11 +57,9 @@ void conn_set_deadline(struct host_conn *c, uint64_t ms)
 
 void conn_clear_deadline(struct host_conn *c)
 {
-    if (c->timed_link == NULL) return;
-    *c->timed_link = c->timed_next;
-    if (c->timed_next != NULL) c->timed_next->timed_link = c->timed_link;
-    c->timed_link = NULL;
-    if (c->net->timed_conns == NULL) uv_timer_stop(&c->net->deadline_timer);
+    if (!dlist_contains(&c->net->timed_conns, &c->in_timed)) return;
+    dlist_remove(&c->net->timed_conns, &c->in_timed);
+    if (c->net->timed_conns.first == NULL) uv_timer_stop(&c->net->deadline_timer);
 }
 
 /* Notifies the connection's owner when a client whose socket is full has read some output. The
@@ -87,8 +82,9 @@ static void on_deadline_timer(uv_timer_t *timer)
     struct net *net = timer->data;
     const uint64_t now_ns = clock_monotonic_ns();
 
-    for (struct host_conn *c = net->timed_conns, *next; c != NULL; c = next) {
-        next = c->timed_next;
+    for (struct dlist_link *link = net->timed_conns.last, *older; link != NULL; link = older) {
+        struct host_conn *c = CONTAINER_OF(link, struct host_conn, in_timed);
+        older = link->prev;
         if (c->deadline_ns > now_ns) continue;
         if (c->state == CONN_DIALING)
             dial_on_timeout(c);
@@ -151,6 +147,7 @@ void conn_on_handle_closed(uv_handle_t *handle)
         return;
     }
     tls_session_free(c->tls);
+    dlist_remove(&c->net->failed_conns, &c->in_failed);
     free(c->address);
     free(c->out);
     free(c);
@@ -305,24 +302,19 @@ void conn_set_reading(struct host_conn *c, bool is_reading)
  * reported after the last action. */
 void conn_fail_later(struct host_conn *c, int error)
 {
-    struct net *net = c->net;
-
     if (c->has_failed) return;
     c->has_failed = true;
     c->error = error;
-    if (net->n_failed == net->failed_cap) {
-        net->failed_cap = net->failed_cap == 0 ? 64 : net->failed_cap * 2;
-        net->failed_conns = realloc_or_exit(net->failed_conns,
-                                            net->failed_cap * sizeof(struct host_conn *));
-    }
-    net->failed_conns[net->n_failed++] = c;
+    dlist_append(&c->net->failed_conns, &c->in_failed);
 }
 
 void net_report_failures(struct net *net)
 {
-    for (size_t i = 0; i < net->n_failed; i++)
-        conn_report_lost(net->failed_conns[i], uv_strerror(net->failed_conns[i]->error));
-    net->n_failed = 0;
+    while (net->failed_conns.first != NULL) {
+        struct host_conn *c = CONTAINER_OF(net->failed_conns.first, struct host_conn, in_failed);
+        dlist_remove(&net->failed_conns, &c->in_failed);
+        conn_report_lost(c, uv_strerror(c->error));
+    }
 }
 
 static void on_write_done(uv_write_t *req, int status)
@@ -514,20 +506,18 @@ void conn_close_gracefully(struct host_conn *c)
 void conn_remote_address(const struct host_conn *c, char text[NET_ADDRESS_TEXT_MAX])
 {
     struct sockaddr_storage at;
-    char host[INET6_ADDRSTRLEN] = "";
+    char host[INET6_ADDRSTRLEN];
     int len = sizeof at;
 
-    snprintf(text, NET_ADDRESS_TEXT_MAX, "?:0");
-    if (uv_tcp_getpeername(&c->tcp, (struct sockaddr *)&at, &len) != 0) return;
-    if (at.ss_family == AF_INET) {
-        const struct sockaddr_in *in = (const struct sockaddr_in *)&at;
-        uv_ip4_name(in, host, sizeof host);
-        snprintf(text, NET_ADDRESS_TEXT_MAX, "%s:%u", host, (unsigned)ntohs(in->sin_port));
-    } else if (at.ss_family == AF_INET6) {
-        const struct sockaddr_in6 *in = (const struct sockaddr_in6 *)&at;
-        uv_ip6_name(in, host, sizeof host);
-        snprintf(text, NET_ADDRESS_TEXT_MAX, "[%s]:%u", host, (unsigned)ntohs(in->sin6_port));
-    }
+    if (uv_tcp_getpeername(&c->tcp, (struct sockaddr *)&at, &len) != 0 ||
+        uv_ip_name((struct sockaddr *)&at, host, sizeof host) != 0)
+        snprintf(text, NET_ADDRESS_TEXT_MAX, "?:0");
+    else if (at.ss_family == AF_INET)
+        snprintf(text, NET_ADDRESS_TEXT_MAX, "%s:%u", host,
+                 ntohs(((struct sockaddr_in *)&at)->sin_port));
+    else
+        snprintf(text, NET_ADDRESS_TEXT_MAX, "[%s]:%u", host,
+                 ntohs(((struct sockaddr_in6 *)&at)->sin6_port));
 }
 
 static void set_tcp_options(struct host_conn *c)
@@ -616,6 +606,5 @@ void net_free(struct net *net)
     free(net->read_slices);
     free(net->tls.in);
     free(net->tls.out.at);
-    free(net->failed_conns);
     free(net->send_results);
 }

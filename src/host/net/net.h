@@ -12,6 +12,7 @@
 #include <uv.h>
 
 #include "base/client_port.h"
+#include "base/dlist.h"
 #include "base/hmap.h"
 #include "context/action.h"
 #include "host/net/busy_thread.h"
@@ -112,9 +113,7 @@ struct host_conn {
      * or at which a blocked client is checked. Valid while the connection is in
      * net->timed_conns. */
     uint64_t deadline_ns;
-    /* Links of net->timed_conns, the list of connections that have a timeout. `timed_link` is
-     * NULL if the connection is not in that list. */
-    struct host_conn *timed_next, **timed_link;
+    struct dlist_link in_timed, in_failed; /* The links of net->timed_conns and failed_conns. */
 };
 
 struct send_result {
@@ -162,8 +161,8 @@ struct net {
     struct mem mem;
     struct hmap conns; /* Maps a connection id to its struct host_conn. */
     uint32_t n_clients, n_http;
-    uint32_t n_peers; /* Number of incoming peer connections. */
-    struct host_conn *timed_conns;
+    uint32_t n_peers;         /* Number of incoming peer connections. */
+    struct dlist timed_conns; /* The connections that have a timeout. */
     uv_timer_t deadline_timer;
     struct net_tls tls;
 
@@ -182,8 +181,8 @@ struct net {
     uint32_t n_sends;
     /* The results of sends. The owner processes and removes them. */
     struct send_result *send_results;
-    struct host_conn **failed_conns; /* Failed connections that are not reported yet. */
-    size_t n_send_results, send_results_cap, n_failed, failed_cap;
+    size_t n_send_results, send_results_cap;
+    struct dlist failed_conns; /* Failed connections that are not reported yet. */
 };
 
 /* ---- net/conn.c ---- */

@@ -6,7 +6,6 @@
 #include <fcntl.h>
 #include <poll.h>
 #include <pthread.h>
-#include <signal.h>
 #include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -19,6 +18,7 @@
 #include "host/os/allocation.h"
 #include "host/os/clock.h"
 #include "host/os/memory.h"
+#include "host/os/priority.h"
 #include "meta/meta.h"
 
 enum {
@@ -234,11 +234,6 @@ static struct audit_batch *wait_for_batch(struct audit_file *f)
 static void *audit_thread_main(void *ctx)
 {
     struct audit_file *f = ctx;
-    sigset_t all;
-
-    /* A write beyond `ulimit -f` must fail with EFBIG instead of ending the process. */
-    sigfillset(&all);
-    pthread_sigmask(SIG_BLOCK, &all, NULL);
     for (bool is_last = false; !is_last;) {
         is_last = f->close_deadline_ns != 0;
         struct audit_batch *b = wait_for_batch(f);
@@ -348,7 +343,8 @@ struct audit_file *audit_file_open(const char *path, const struct log *log,
     if (error == ENOSPC || error == EDQUOT ||
         (error == ENXIO && stat(path, &st) == 0 && S_ISFIFO(st.st_mode)))
         error = 0;
-    if (error == 0) error = pthread_create(&f->thread, NULL, audit_thread_main, f);
+    /* A write beyond `ulimit -f` must fail with EFBIG instead of ending the process. */
+    if (error == 0) error = thread_create_without_signals(&f->thread, audit_thread_main, f);
     if (error == 0) return f;
     snprintf(why, AUDIT_ERROR_MAX,
              "cannot open the audit log %.800s: %s; set --audit-file to a file that this "

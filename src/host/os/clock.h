@@ -3,7 +3,18 @@
  * time. */
 #pragma once
 
+#include <time.h>
+
 #include "base/ids.h"
+
+/* Returns the time of any clock of clock_gettime(). */
+static inline uint64_t clock_read_ns(clockid_t clock)
+{
+    struct timespec t;
+
+    check(clock_gettime(clock, &t) == 0);
+    return (uint64_t)t.tv_sec * NS_PER_SEC + (uint64_t)t.tv_nsec;
+}
 
 /* Returns the time since an arbitrary fixed point. This clock never goes backward. */
 uint64_t clock_monotonic_ns(void);

@@ -14,6 +14,7 @@
 #include <unistd.h>
 
 #include "base/check.h"
+#include "base/dlist.h"
 #include "host/os/allocation.h"
 #include "host/os/priority.h"
 
@@ -126,7 +127,7 @@ enum {
 
 /* The header at the start of a huge page that is divided into SLABS_PER_PAGE slabs. */
 struct slab_page {
-    struct slab_page *next, *prev;
+    struct dlist_link link;
     uint32_t free_mask; /* Bit i is set if slab i of this huge page is free. */
 };
 static_assert(sizeof(struct slab_page) <= FIRST_SLAB_OFFSET,
@@ -135,43 +136,26 @@ static_assert(sizeof(struct slab_page) <= FIRST_SLAB_OFFSET,
 static struct {
     pthread_mutex_t lock;
     /* List of the huge pages that have at least one free slab. */
-    struct slab_page *first;
+    struct dlist list;
 } slab_pages = {.lock = PTHREAD_MUTEX_INITIALIZER};
-
-static void slab_page_list_add(struct slab_page *page)
-{
-    page->prev = NULL;
-    page->next = slab_pages.first;
-    if (slab_pages.first != NULL) slab_pages.first->prev = page;
-    slab_pages.first = page;
-}
-
-static void slab_page_list_remove(struct slab_page *page)
-{
-    if (page->next != NULL) page->next->prev = page->prev;
-    if (page->prev != NULL)
-        page->prev->next = page->next;
-    else
-        slab_pages.first = page->next;
-}
 
 static void *slab_alloc(void)
 {
     check(pthread_mutex_lock(&slab_pages.lock) == 0);
-    if (slab_pages.first == NULL) {
+    if (slab_pages.list.last == NULL) {
         struct slab_page *new_page = huge_page_alloc();
         if (new_page != NULL) {
-            new_page->free_mask = UINT32_MAX;
-            slab_page_list_add(new_page);
+            *new_page = (struct slab_page){.free_mask = UINT32_MAX};
+            dlist_append(&slab_pages.list, &new_page->link);
         }
     }
-    struct slab_page *page = slab_pages.first;
     uint8_t *slab = NULL;
-    if (page != NULL) {
+    if (slab_pages.list.last != NULL) {
+        struct slab_page *page = CONTAINER_OF(slab_pages.list.last, struct slab_page, link);
         slab = (uint8_t *)page + FIRST_SLAB_OFFSET +
                __builtin_ctz(page->free_mask) * MEM_SLAB_BYTES;
         page->free_mask &= page->free_mask - 1;
-        if (page->free_mask == 0) slab_page_list_remove(page);
+        if (page->free_mask == 0) dlist_remove(&slab_pages.list, &page->link);
     }
     check(pthread_mutex_unlock(&slab_pages.lock) == 0);
     return slab;
@@ -185,11 +169,11 @@ static void slab_free(uint8_t *slab)
     struct slab_page *page = (struct slab_page *)(void *)(slab - offset);
 
     check(pthread_mutex_lock(&slab_pages.lock) == 0);
-    if (page->free_mask == 0) slab_page_list_add(page);
+    if (page->free_mask == 0) dlist_append(&slab_pages.list, &page->link);
     page->free_mask |= UINT32_C(1) << (offset - FIRST_SLAB_OFFSET) / MEM_SLAB_BYTES;
     const bool should_release = page->free_mask == UINT32_MAX &&
-                                (page->next != NULL || page->prev != NULL);
-    if (should_release) slab_page_list_remove(page);
+                                slab_pages.list.first != slab_pages.list.last;
+    if (should_release) dlist_remove(&slab_pages.list, &page->link);
     check(pthread_mutex_unlock(&slab_pages.lock) == 0);
     if (should_release && !huge_page_try_cache(page)) free(page);
 }

@@ -17,11 +17,8 @@ struct files_load {
 static void report_unmet_requirement(struct files_load *l, bool is_used, enum setting_id id,
                                      const char *requirement)
 {
-    char location[CONFIG_LOCATION_MAX];
-
-    if (!is_used) return;
-    config_format_location(l->c, id, location);
-    config_add_error(l->problems, "%s requires %s", location, requirement);
+    if (is_used)
+        config_add_error(l->problems, "%s requires %s", config_location(l->c, id).at, requirement);
 }
 
 /* Refuses settings that would make the operator believe that TLS is on. */

@@ -35,11 +35,6 @@ int report_unknown_flag(const char *command, const char *flag, const char *const
     return usage_error("%s: unknown argument '%s'; see `sennit %s --help`", command, flag, command);
 }
 
-struct cli_target cli_target_default(void)
-{
-    return (struct cli_target){.server = {"127.0.0.1", 6379}};
-}
-
 /* ---- argument parsing and help ---- */
 
 static bool matches_option(const char *arg, const char *name)
@@ -61,51 +56,51 @@ static const char *next_option_value(int n, const char *const *args, int *i)
     return args[*i];
 }
 
-static int store_option_value(const struct command_syntax *syntax, const struct cli_option *o,
-                              const char *value)
+static int store_option_value(const char *command, const struct cli_option *o, const char *value)
 {
     if (value == NULL || value[0] == 0)
-        return usage_error("%s: %s needs %s", syntax->command, o->name, o->value_hint);
+        return usage_error("%s: %s needs %s", command, o->name, o->value_hint);
     if (o->value != NULL) {
         *o->value = value;
         return 0;
     }
     if (o->values->n == CLI_ARGS_MAX)
-        return usage_error("%s: %s may be given at most %d times", syntax->command, o->name,
-                           CLI_ARGS_MAX);
+        return usage_error("%s: %s may be given at most %d times", command, o->name, CLI_ARGS_MAX);
     o->values->items[o->values->n++] = value;
     return 0;
 }
 
 enum { OPTIONS_MAX = 48 };
 
-static int add_positional_arg(const struct command_syntax *syntax, const struct cli_option *options,
-                              size_t n, const char *arg, struct arg_list *out)
+static int add_positional_arg(const char *command, const struct cli_option *options, size_t n,
+                              const char *arg, struct arg_list *out)
 {
     const char *names[OPTIONS_MAX];
 
     if (strncmp(arg, "--", 2) == 0) {
         for (size_t k = 0; k < n; k++)
             names[k] = options[k].name;
-        return report_unknown_flag(syntax->command, arg, names, n);
+        return report_unknown_flag(command, arg, names, n);
     }
-    if (out->n == CLI_ARGS_MAX) return usage_error("%s: too many arguments", syntax->command);
+    if (out->n == CLI_ARGS_MAX) return usage_error("%s: too many arguments", command);
     out->items[out->n++] = arg;
     return 0;
 }
 
-int cli_parse_args(const struct command_syntax *syntax, int n, const char *const *args,
-                   struct arg_list *out)
+int cli_parse_args(const char *command, const struct cli_option *own_options,
+                   struct cli_target *target, int n, const char *const *args, struct arg_list *out)
 {
     static struct connection connection;
     const struct cli_option shared[] = {CONNECTION_OPTIONS(&connection)};
-    const size_t n_shared = syntax->target != NULL ? sizeof shared / sizeof *shared : 0;
-    const size_t n_options = syntax->n_options + n_shared;
     struct cli_option options[OPTIONS_MAX];
+    size_t n_options = 0;
 
-    check(n_options <= OPTIONS_MAX);
-    for (size_t k = 0; k < n_options; k++)
-        options[k] = k < syntax->n_options ? syntax->options[k] : shared[k - syntax->n_options];
+    for (; own_options[n_options].name != NULL; n_options++) {
+        check(n_options + sizeof shared / sizeof *shared < OPTIONS_MAX);
+        options[n_options] = own_options[n_options];
+    }
+    for (size_t k = 0; target != NULL && k < sizeof shared / sizeof *shared; k++)
+        options[n_options++] = shared[k];
     out->n = 0;
     for (int i = 0; i < n; i++) {
         size_t k = 0;
@@ -113,16 +108,16 @@ int cli_parse_args(const struct command_syntax *syntax, int n, const char *const
         while (k < n_options && !matches_option(args[i], options[k].name))
             k++;
         if (k == n_options)
-            rc = add_positional_arg(syntax, options, n_options, args[i], out);
+            rc = add_positional_arg(command, options, n_options, args[i], out);
         else if (options[k].flag == NULL)
-            rc = store_option_value(syntax, &options[k], next_option_value(n, args, &i));
+            rc = store_option_value(command, &options[k], next_option_value(n, args, &i));
         else if (strchr(args[i], '=') != NULL)
-            rc = usage_error("%s: %s takes no value", syntax->command, options[k].name);
+            rc = usage_error("%s: %s takes no value", command, options[k].name);
         else
             *options[k].flag = true;
         if (rc != 0) return rc;
     }
-    return syntax->target == NULL ? 0 : connection_load(&connection, syntax->target);
+    return target == NULL ? 0 : connection_load(&connection, target);
 }
 
 static const struct subcommand *subcommand_by_name(const struct subcommand_table *table,

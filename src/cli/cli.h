@@ -20,6 +20,8 @@ int cli_main(int argc, const char *const *argv);
 int command_server(int n, const char *const *args);
 /* Runs `sennit config`, which checks, prints or translates a config file. */
 int command_config(int n, const char *const *args);
+/* Runs `sennit config reload`, which makes one running server read its files again. */
+int command_config_reload(int n, const char *const *args);
 /* Runs `sennit cert`, which creates and shows certificates. */
 int command_cert(int n, const char *const *args);
 /* Runs `sennit up`, which starts a local cluster. */
@@ -34,6 +36,8 @@ int command_keyspace(int n, const char *const *args);
 int command_lock(int n, const char *const *args);
 /* Runs `sennit cluster`, which manages membership and failover. */
 int command_cluster(int n, const char *const *args);
+/* Runs `sennit cluster setup`, which writes the files that setup/setup.h describes. */
+int command_cluster_setup(int n, const char *const *args);
 /* Runs `sennit recover`, which turns a stopped server into a single-server cluster. */
 int command_recover(int n, const char *const *args);
 int command_store(int n, const char *const *args);
@@ -57,9 +61,6 @@ int command_bench(int n, const char *const *args);
 
 /* ---- argument parsing and help ---- */
 
-/* Returns the default target: 127.0.0.1:6379. */
-struct cli_target cli_target_default(void);
-
 /* A command-line option. Exactly one of `flag`, `value` and `values` is non-NULL. */
 struct cli_option {
     const char *name; /* The option's name, such as "--json". */
@@ -71,19 +72,11 @@ struct cli_option {
     const char *value_hint;  /* Describes the value in error messages, such as "a name". */
 };
 
-/* The options that one command accepts. */
-struct command_syntax {
-    const char *command;
-    const struct cli_option *options;
-    size_t n_options;
-    /* Receives the options of connection.h. NULL if the command does not use these options. */
-    struct cli_target *target;
-};
-
-/* Parses `args` and stores each option where its struct cli_option points. The positional
- * arguments go to `out`, in order. Returns 0, or 2 after printing a usage error. */
-int cli_parse_args(const struct command_syntax *syntax, int n, const char *const *args,
-                   struct arg_list *out);
+/* Parses the `args` of `command`, and stores each option where its row in `options` points. That
+ * array ends with {0}. Unless `target` is NULL, it receives the options of connection.h. The
+ * positional arguments go to `out`, in order. Returns 0, or 2 after printing a usage error. */
+int cli_parse_args(const char *command, const struct cli_option *options, struct cli_target *target,
+                   int n, const char *const *args, struct arg_list *out);
 
 struct subcommand {
     const char *name;

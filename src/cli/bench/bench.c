@@ -263,27 +263,18 @@ static void run_fill_phase(struct bench *b, struct keyspace_measurement *m,
 static void benchmark_keyspace(struct bench *b, struct keyspace_measurement *m)
 {
     const struct bench_options *p = b->options;
-    struct bench_traffic traffic = p->traffic;
+    struct bench_phase load = {
+        .traffic = p->traffic, .pipeline = p->pipeline, .rate = p->rate, .open_loop = p->open_loop};
 
-    if (p->n_keyspaces > 0) snprintf(traffic.prefix, sizeof traffic.prefix, "%s:", m->keyspace);
-    if (p->fill) run_fill_phase(b, m, &traffic);
-    if (p->warmup_ns > 0 && !b->was_stopped) {
-        struct bench_phase warmup = {.traffic = traffic,
-                                     .pipeline = p->pipeline,
-                                     .rate = p->rate,
-                                     .open_loop = p->open_loop,
-                                     .duration_ns = p->warmup_ns};
-        run_phase(b, "warm-up", &warmup, NULL);
-    }
-    if (!b->was_stopped) {
-        struct bench_phase phase = {.traffic = traffic,
-                                    .pipeline = p->pipeline,
-                                    .rate = p->rate,
-                                    .open_loop = p->open_loop,
-                                    .requests = p->requests,
-                                    .duration_ns = p->duration_ns};
-        run_phase(b, m->keyspace != NULL ? m->keyspace : "load", &phase, &m->load);
-    }
+    if (p->n_keyspaces > 0)
+        snprintf(load.traffic.prefix, sizeof load.traffic.prefix, "%s:", m->keyspace);
+    if (p->fill) run_fill_phase(b, m, &load.traffic);
+    struct bench_phase warmup = load;
+    warmup.duration_ns = p->warmup_ns;
+    load.duration_ns = p->duration_ns;
+    load.requests = p->requests;
+    if (p->warmup_ns > 0 && !b->was_stopped) run_phase(b, "warm-up", &warmup, NULL);
+    if (!b->was_stopped) run_phase(b, m->keyspace != NULL ? m->keyspace : "load", &load, &m->load);
     m->was_stopped = b->was_stopped;
 }
 

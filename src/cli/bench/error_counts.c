@@ -6,10 +6,10 @@
 
 static struct error_count *find_or_add_error_code(struct error_counts *f, struct bytes text)
 {
-    const uint8_t *space = memchr(text.at, ' ', text.len);
-    const struct bytes word = {text.at, space != NULL ? (size_t)(space - text.at) : text.len};
+    struct bytes rest = text, word = text;
     char code[ERROR_COUNT_CODE_MAX];
 
+    (void)bytes_pop_until(&rest, ' ', &word);
     copy_to_str(code, sizeof code, word);
     for (uint32_t i = 0; i < f->n; i++)
         if (strcmp(f->items[i].code, code) == 0) return &f->items[i];

@@ -9,22 +9,17 @@
 #include "base/text.h"
 
 static const double theta_default = 0.99;
+static const char *const kind_names[] = {
+    [KEYS_UNIFORM] = "uniform", [KEYS_ZIPF] = "zipf", [KEYS_SEQUENTIAL] = "sequential"};
 
 bool distribution_parse(struct bytes text, struct key_distribution *out)
 {
     char number[DISTRIBUTION_TEXT_MAX];
     char *end;
 
-    if (bytes_equal_str(text, "uniform")) {
-        *out = (struct key_distribution){.kind = KEYS_UNIFORM};
-        return true;
-    }
-    if (bytes_equal_str(text, "sequential")) {
-        *out = (struct key_distribution){.kind = KEYS_SEQUENTIAL};
-        return true;
-    }
-    if (bytes_equal_str(text, "zipf")) {
-        *out = (struct key_distribution){KEYS_ZIPF, theta_default};
+    for (enum key_distribution_kind kind = KEYS_UNIFORM; kind <= KEYS_SEQUENTIAL; kind++) {
+        if (!bytes_equal_str(text, kind_names[kind])) continue;
+        *out = (struct key_distribution){kind, kind == KEYS_ZIPF ? theta_default : 0};
         return true;
     }
     if (!bytes_skip_prefix(&text, "zipf:") || text.len == 0 || text.len >= sizeof number)
@@ -41,8 +36,7 @@ const char *distribution_format(const struct key_distribution *d, char text[DIST
     if (d->kind == KEYS_ZIPF)
         snprintf(text, DISTRIBUTION_TEXT_MAX, "zipf:%g", d->theta);
     else
-        snprintf(text, DISTRIBUTION_TEXT_MAX, "%s",
-                 d->kind == KEYS_UNIFORM ? "uniform" : "sequential");
+        snprintf(text, DISTRIBUTION_TEXT_MAX, "%s", kind_names[d->kind]);
     return text;
 }
 

@@ -103,15 +103,11 @@ static int parse_duration_option(const char *name, const char *text, uint64_t *o
 static int parse_value_size_option(const char *text, struct bench_traffic *t)
 {
     if (text == NULL) return 0;
-    const struct bytes all = bytes_of_str(text);
-    const uint8_t *dash = memchr(all.at, '-', all.len);
-    const size_t min_len = dash != NULL ? (size_t)(dash - all.at) : all.len;
-    const struct bytes max_text = dash != NULL ? (struct bytes){dash + 1, all.len - min_len - 1}
-                                               : all;
+    struct bytes max_text = bytes_of_str(text), min_text = max_text;
     uint64_t min, max;
 
-    if (!parse_size((struct bytes){all.at, min_len}, &min) || !parse_size(max_text, &max) ||
-        max < min || max > VALUE_MAX)
+    (void)bytes_pop_until(&max_text, '-', &min_text);
+    if (!parse_size(min_text, &min) || !parse_size(max_text, &max) || max < min || max > VALUE_MAX)
         return usage_error("bench: --value must be a size of at most %d bytes, or a "
                            "range such as 100-2000, not '%s'",
                            VALUE_MAX, text);
@@ -265,8 +261,8 @@ int bench_options_parse(struct bench_options *p, int n, const char *const *args)
         {"--json", .flag = &p->json},
         {"--color", .value = &raw.color, .value_hint = "auto, always or never"},
         {"--server", .values = &raw.servers, .value_hint = "HOST:PORT"},
-        CONNECTION_OPTIONS(&p->connection)};
-    const struct command_syntax syntax = {"bench", options, sizeof options / sizeof *options, NULL};
+        CONNECTION_OPTIONS(&p->connection),
+        {0}};
     struct arg_list words;
 
     *p = (struct bench_options){.threads = 1,
@@ -277,7 +273,7 @@ int bench_options_parse(struct bench_options *p, int n, const char *const *args)
                                             .keys = 1000000,
                                             .value_min = 100,
                                             .value_max = 100}};
-    int rc = cli_parse_args(&syntax, n, args, &words);
+    int rc = cli_parse_args("bench", options, NULL, n, args, &words);
     if (rc == 0 && words.n > 0) rc = report_unknown_flag("bench", words.items[0], NULL, 0);
     if (rc == 0) rc = parse_traffic_options(&p->traffic, &raw);
     if (rc == 0) rc = parse_load_options(p, &raw);

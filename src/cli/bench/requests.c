@@ -44,18 +44,13 @@ bool mix_parse(struct bytes text, struct operation_mix *out)
 {
     struct operation_mix m = {.sum = 0};
 
-    for (const uint8_t *at = text.at, *end = text.at + text.len; at <= end;) {
-        const uint8_t *comma = memchr(at, ',', (size_t)(end - at));
-        const uint8_t *word_end = comma != NULL ? comma : end;
-        const uint8_t *equals = memchr(at, '=', (size_t)(word_end - at));
-        const uint8_t *name_end = equals != NULL ? equals : word_end;
+    for (bool has_more = true; has_more;) {
+        struct bytes item = text;
+        has_more = bytes_pop_until(&text, ',', &item);
+        struct bytes name = item;
         int64_t weight = 1;
-        if (equals != NULL &&
-            !parse_i64((struct bytes){equals + 1, (size_t)(word_end - equals) - 1}, &weight))
-            return false;
-        if (!set_operation_weight(&m, (struct bytes){at, (size_t)(name_end - at)}, weight))
-            return false;
-        at = word_end + 1;
+        if (bytes_pop_until(&item, '=', &name) && !parse_i64(item, &weight)) return false;
+        if (!set_operation_weight(&m, name, weight)) return false;
     }
     *out = m;
     return true;

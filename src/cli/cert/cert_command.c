@@ -161,14 +161,12 @@ int command_cert(int n, const char *const *args)
         {"--dir", .value = &request.dir, .value_hint = "a directory"},
         {"--days", .value = &days_text, .value_hint = "a number"},
         {"--overwrite", .flag = &request.overwrite},
-    };
-    const struct command_syntax syntax = {
-        .command = "cert", .options = options, .n_options = sizeof options / sizeof *options};
+        {0}};
     struct arg_list words;
     int64_t days = 0;
 
     if (print_subcommand_help_if_requested(&subcommand_table, n, args)) return 0;
-    int code = cli_parse_args(&syntax, n, args, &words);
+    int code = cli_parse_args("cert", options, NULL, n, args, &words);
     if (code != 0 || find_subcommand(&subcommand_table, &words) == NULL) return 2;
     if (strcmp(words.items[0], "show") == 0) {
         for (int i = 1; i < words.n; i++)

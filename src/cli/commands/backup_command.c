@@ -123,12 +123,11 @@ static int parse_backup_options(struct backup_options *opts, int n, const char *
         {"--epoch", .value = &opts->epoch, .value_hint = "a number"},
         {"--list", .flag = &opts->list},
         {"--accept-source", .flag = &opts->accepts_source},
-        {"--json", .flag = &opts->json}};
-    const struct command_syntax grammar = {"backup", options, sizeof options / sizeof *options,
-                                           NULL};
+        {"--json", .flag = &opts->json},
+        {0}};
     struct arg_list words;
 
-    if (cli_parse_args(&grammar, n, args, &words) != 0) return 2;
+    if (cli_parse_args("backup", options, NULL, n, args, &words) != 0) return 2;
     if (words.n == 0 && !opts->list && !opts->verify)
         return usage_error("backup: missing directory; see `sennit backup --help`");
     if (words.n > 1) return usage_error("backup: too many arguments: expected one directory");
@@ -164,7 +163,7 @@ static int parse_backup_options(struct backup_options *opts, int n, const char *
 
 int command_backup(int n, const char *const *args)
 {
-    struct backup_options opts = {.target = cli_target_default(), .kind = MOVE_BACKUP};
+    struct backup_options opts = {.kind = MOVE_BACKUP};
 
     if (print_help_if_requested(help, n, args)) return 0;
     const int exit_code = parse_backup_options(&opts, n, args);

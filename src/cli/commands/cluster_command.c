@@ -11,7 +11,6 @@
 #include "cli/cli.h"
 #include "cli/commands/cluster_init.h"
 #include "cli/commands/cluster_wait.h"
-#include "cli/setup/setup_command.h"
 #include "libclient/cluster_link.h"
 #include "libclient/output/json_print.h"
 #include "libclient/output/text_table.h"
@@ -611,7 +610,7 @@ static int check_flags(const struct options *o)
 
 int command_cluster(int n, const char *const *args)
 {
-    struct cli_target target = cli_target_default();
+    struct cli_target target;
     struct options o = {.subcommand = NULL};
     const char *color = NULL;
     const struct cli_option options[] = {
@@ -624,14 +623,13 @@ int command_cluster(int n, const char *const *args)
         {"--json", .flag = &o.json},
         {"--timeout", .value = &o.wait.timeout, .value_hint = "a time"},
         {"--max-lag", .value = &o.wait.max_lag, .value_hint = "a time"},
-        {"--color", .value = &color, .value_hint = "auto, always or never"}};
-    const struct command_syntax syntax = {"cluster", options, sizeof options / sizeof *options,
-                                          &target};
+        {"--color", .value = &color, .value_hint = "auto, always or never"},
+        {0}};
     static struct cluster_link link; /* Static because it is too large for the stack. */
 
     if (n > 0 && strcmp(args[0], "setup") == 0) return command_cluster_setup(n - 1, args + 1);
     if (print_subcommand_help_if_requested(&subcommand_table, n, args)) return 0;
-    if (cli_parse_args(&syntax, n, args, &o.args) != 0) return 2;
+    if (cli_parse_args("cluster", options, &target, n, args, &o.args) != 0) return 2;
     if (parse_color_option("cluster", color, &o.coloured) != 0) return 2;
     o.subcommand = find_subcommand(&subcommand_table, &o.args);
     if (o.subcommand == NULL || check_flags(&o) != 0) return 2;

@@ -27,11 +27,6 @@ struct init_state {
     char problem[LINK_ERROR_MAX], printed_problem[LINK_ERROR_MAX];
 };
 
-static void set_problem(struct init_state *state, struct bytes text)
-{
-    snprintf(state->problem, sizeof state->problem, "%.*s", BYTES_ARGS(text));
-}
-
 /* Sends SERVER INIT once, to link.servers[server_index]. */
 static enum init_status send_server_init(struct init_state *state, uint32_t server_index)
 {
@@ -42,21 +37,22 @@ static enum init_status send_server_init(struct init_state *state, uint32_t serv
     const struct resp_value *reply = open ? link_call(link, COMMAND_WORDS("SERVER", "INIT")) : NULL;
 
     if (reply == NULL) {
-        set_problem(state, bytes_of_str(link->error));
+        copy_to_str(state->problem, sizeof state->problem, bytes_of_str(link->error));
         return link->is_denied ? INIT_FAILED : INIT_NO_REPLY;
     }
     if (reply->kind == VALUE_ERROR) {
-        set_problem(state, reply->text);
+        copy_to_str(state->problem, sizeof state->problem, reply->text);
         if (has_error_code(reply, "NOAUTH"))
-            set_problem(state, BYTES_OF("the server requires a password: use "
-                                        "--password-file FILE"));
+            copy_to_str(state->problem, sizeof state->problem,
+                        BYTES_OF("the server requires a password: use "
+                                 "--password-file FILE"));
         /* An older version does not know SERVER INIT, but accepts clients only once it is a member
          * of a cluster. So that error means that the cluster is ready. */
         return strncmp(state->problem, unknown, sizeof unknown - 1) == 0 ? INIT_READY : INIT_FAILED;
     }
     const struct bytes cluster_state = row_get_text(reply, "state");
     const bool forming = bytes_equal_str(cluster_state, "forming");
-    set_problem(state, row_get_text(reply, "problem"));
+    copy_to_str(state->problem, sizeof state->problem, row_get_text(reply, "problem"));
     state->is_new_cluster = state->is_new_cluster || forming ||
                             bytes_equal_str(cluster_state, "creating");
     state->cluster_exists = forming || bytes_equal_str(cluster_state, "joining");

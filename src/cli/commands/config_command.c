@@ -7,7 +7,6 @@
 #include <string.h>
 
 #include "cli/cli.h"
-#include "cli/commands/config_reload.h"
 #include "host/config/config_files.h"
 #include "host/config/config_help.h"
 #include "host/os/allocation.h"
@@ -162,15 +161,17 @@ int command_config(int n, const char *const *args)
     struct convert_options convert = {0};
     const struct cli_option options[] = {
         {"--write-password", .value = &convert.password_file, .value_hint = "a file"},
-        {"--commands", .flag = &convert.only_commands}};
+        {"--commands", .flag = &convert.only_commands},
+        {0}};
     const bool is_convert = n > 0 && strcmp(args[0], "convert") == 0;
-    const struct command_syntax syntax = {"config", options, is_convert ? 2 : 0, NULL};
     struct arg_list positional;
 
     if (print_subcommand_help_if_requested(&subcommand_table, n, args)) return 0;
     if (n > 0 && strcmp(args[0], "check") == 0) return check_config(n - 1, args + 1);
-    if (n > 0 && strcmp(args[0], "reload") == 0) return config_reload_main(n - 1, args + 1);
-    if (cli_parse_args(&syntax, n, args, &positional) != 0) return 2;
+    if (n > 0 && strcmp(args[0], "reload") == 0) return command_config_reload(n - 1, args + 1);
+    if (cli_parse_args("config", is_convert ? options : &(struct cli_option){0}, NULL, n, args,
+                       &positional) != 0)
+        return 2;
     if (find_subcommand(&subcommand_table, &positional) == NULL) return 2;
     return positional.n == 2 ? config_convert_main(positional.items[1], &convert) : print_sample();
 }

@@ -1,7 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Implements `sennit config reload`. */
-#include "cli/commands/config_reload.h"
-
 #include <signal.h>
 #include <stdio.h>
 #include <sys/socket.h>
@@ -54,15 +52,14 @@ static void wait_for_server(const struct cli_target *target)
     }
 }
 
-int config_reload_main(int n, const char *const *args)
+int command_config_reload(int n, const char *const *args)
 {
     bool wait = false;
-    const struct cli_option options[] = {{"--wait", .flag = &wait}};
-    struct cli_target target = cli_target_default();
-    const struct command_syntax syntax = {"config reload", options, 1, &target};
+    const struct cli_option options[] = {{"--wait", .flag = &wait}, {0}};
+    struct cli_target target;
     struct arg_list positional;
     struct resp_client c;
-    int code = cli_parse_args(&syntax, n, args, &positional);
+    int code = cli_parse_args("config reload", options, &target, n, args, &positional);
 
     if (code != 0) return code;
     if (positional.n > 0)

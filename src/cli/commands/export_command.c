@@ -55,11 +55,10 @@ static int parse_export_options(struct export_options *o, int n, const char *con
         {"--allow-unencrypted", .flag = &o->allows_unencrypted},
         FILE_REGION_OPTIONS(&o->region),
         {"--overwrite", .flag = &o->overwrite},
-        {"--json", .flag = &o->json}};
-    const struct command_syntax grammar = {"export", options, sizeof options / sizeof *options,
-                                           &o->target};
+        {"--json", .flag = &o->json},
+        {0}};
 
-    int exit_code = cli_parse_args(&grammar, n, args, &words);
+    int exit_code = cli_parse_args("export", options, &o->target, n, args, &words);
     if (exit_code == 0) exit_code = parse_export_format(format, &o->format);
     for (int i = 0; i < databases.n && exit_code == 0; i++)
         exit_code = database_rule_add("export", databases.items[i], o->rules, &o->n_rules);
@@ -84,7 +83,7 @@ static int parse_export_options(struct export_options *o, int n, const char *con
 
 int command_export(int n, const char *const *args)
 {
-    struct export_options options = {.target = cli_target_default()};
+    struct export_options options = {0};
 
     if (print_help_if_requested(help, n, args)) return 0;
     const int exit_code = parse_export_options(&options, n, args);
@@ -96,7 +95,7 @@ int command_export(int n, const char *const *args)
 
 int command_export_job(int n, const char *const *args)
 {
-    struct export_options options = {.target = cli_target_default()};
+    struct export_options options = {0};
     struct export_job_request request;
 
     if (n < 3 || !parse_i64(bytes_of_str(args[1]), &request.last_save_s))

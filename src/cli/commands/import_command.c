@@ -171,17 +171,15 @@ static int import_options_parse(int n, const char *const *args, struct import_op
         {"--from-cacert", .value = &raw.source.login.cacert, .value_hint = "a file"},
         {"--from-cert", .value = &raw.source.login.cert, .value_hint = "a file"},
         {"--from-key", .value = &raw.source.login.key, .value_hint = "a file"},
-        {"--from-sni", .value = &raw.source.login.sni, .value_hint = "a host name"}};
-    const struct command_syntax grammar = {"import", options, sizeof options / sizeof *options,
-                                           &out->target};
+        {"--from-sni", .value = &raw.source.login.sni, .value_hint = "a host name"},
+        {0}};
     struct arg_list files;
 
-    *out = (struct import_options){.target = cli_target_default(),
-                                   .spool_dir = getenv_trimmed("TMPDIR")};
+    *out = (struct import_options){.spool_dir = getenv_trimmed("TMPDIR")};
     /* /tmp is often in memory, and a snapshot is as large as the data. */
     if (out->spool_dir == NULL) out->spool_dir = "/var/tmp";
     const char *from = import_hide_logins(n, args);
-    int exit_code = cli_parse_args(&grammar, n, args, &files);
+    int exit_code = cli_parse_args("import", options, &out->target, n, args, &files);
     if (from != NULL && raw.source.from != NULL) raw.source.from = from;
     for (int i = 0; exit_code == 0 && i < raw.databases.n; i++)
         exit_code = database_rule_add("import", raw.databases.items[i], out->rules, &out->n_rules);

@@ -1,16 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Implements `sennit keyspace check`. */
-#include "cli/commands/keyspace_check.h"
+#include "cli/commands/keyspace_command.h"
 
 #include <stdio.h>
 
-#include "cli/cli.h"
 #include "libclient/output/json_print.h"
 #include "libclient/output/text_table.h"
 
 enum { COLUMNS = 5 };
 
-int run_keyspace_check(struct resp_client *c, const char *name, bool json, bool coloured)
+int run_keyspace_check(struct resp_client *c, const struct keyspace_options *o)
 {
     static const struct text_column columns[COLUMNS] = {{"SHARD", COLUMN_NUMBER},
                                                         {"SERVER", COLUMN_TEXT},
@@ -20,7 +19,8 @@ int run_keyspace_check(struct resp_client *c, const char *name, bool json, bool 
     static const char *const keys[COLUMNS] = {"shard", "name", "found", "result", "problem"};
     uint32_t problems = 0;
 
-    const struct resp_value *reply = cli_query_array(c, COMMAND_WORDS("KEYSPACE", "CHECK", name));
+    const struct resp_value *reply = cli_query_array(
+        c, COMMAND_WORDS("KEYSPACE", "CHECK", o->args.items[1]));
     if (reply == NULL) return 1;
     struct text_table table = text_table_new(columns, COLUMNS);
     FOR_ELEMENTS (row, reply) {
@@ -30,10 +30,10 @@ int run_keyspace_check(struct resp_client *c, const char *name, bool json, bool 
             text_table_add(&table, row_get_text(row, keys[k]),
                            has_problem ? STYLE_WARNING : STYLE_PLAIN);
     }
-    if (json)
+    if (o->json)
         json_print_rows(stdout, reply);
     else
-        text_table_print(&table, stdout, coloured);
+        text_table_print(&table, stdout, o->coloured);
     text_table_free(&table);
     if (problems == 0) return 0;
     return print_problem("%u of %u replicas are not known to be healthy; see sennit status",

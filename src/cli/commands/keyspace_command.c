@@ -5,10 +5,7 @@
 #include <stdio.h>
 #include <string.h>
 
-#include "cli/cli.h"
-#include "cli/commands/keyspace_check.h"
-#include "cli/commands/keyspace_preview.h"
-#include "cli/commands/keyspace_reshard.h"
+#include "cli/commands/keyspace_command.h"
 #include "cli/status/multi_status.h"
 #include "cli/status/paxos_status.h"
 #include "libclient/cluster_link.h"
@@ -119,11 +116,6 @@ static const struct subcommand_table subcommand_table = {
     "  sennit keyspace create bank MODE raft\n"
     "  redis-cli SET bank:alice 100\n"};
 
-struct options {
-    struct arg_list args; /* The subcommand's name and its arguments. */
-    bool json, yes, dry_run, coloured;
-};
-
 /* ---- info, conflicts ---- */
 
 /* Prints the names and values of a RESP map in two columns. */
@@ -155,7 +147,7 @@ static void print_conflicts_and_tombstones(const struct multi_keyspace_totals *t
 }
 
 /* These two functions print the details of a mode. With --json, they add the details to `doc`. */
-static void report_multi_info(const struct options *o, const struct resp_value *shards,
+static void report_multi_info(const struct keyspace_options *o, const struct resp_value *shards,
                               struct buf *doc)
 {
     const struct multi_keyspace_totals totals = sum_conflicts_and_tombstones(
@@ -180,7 +172,7 @@ static void report_multi_info(const struct options *o, const struct resp_value *
     site_backlogs_free(&sites);
 }
 
-static void report_paxos_info(const struct options *o, const struct resp_value *shards,
+static void report_paxos_info(const struct keyspace_options *o, const struct resp_value *shards,
                               struct buf *doc)
 {
     if (o->json)
@@ -189,7 +181,7 @@ static void report_paxos_info(const struct options *o, const struct resp_value *
         acceptor_table_print(shards, &(struct screen){stdout, o->coloured, .all = true});
 }
 
-static int run_info_subcommand(struct resp_client *c, const struct options *o)
+static int run_info_subcommand(struct resp_client *c, const struct keyspace_options *o)
 {
     const struct resp_value *reply = cli_query_array(
         c, COMMAND_WORDS("KEYSPACE", "INFO", o->args.items[1]));
@@ -214,7 +206,7 @@ static int run_info_subcommand(struct resp_client *c, const struct options *o)
     return ok ? 0 : print_problem("%s", c->error);
 }
 
-static int run_conflicts_subcommand(struct resp_client *c, const struct options *o)
+static int run_conflicts_subcommand(struct resp_client *c, const struct keyspace_options *o)
 {
     const char *args[CLI_ARGS_MAX] = {"CONFLICTS"};
 
@@ -287,7 +279,7 @@ static void add_keyspace_row(struct text_table *table, const struct list_layout 
     }
 }
 
-static int run_list_subcommand(struct resp_client *c, const struct options *o)
+static int run_list_subcommand(struct resp_client *c, const struct keyspace_options *o)
 {
     const struct list_layout layout = build_list_layout();
     struct text_table table = text_table_new(layout.columns, layout.n_columns);
@@ -347,7 +339,7 @@ static int64_t count_keyspace_keys(struct resp_client *c, const char *name)
     return keys;
 }
 
-static bool confirm_deletion(struct resp_client *c, const struct options *o, bool is_drop)
+static bool confirm_deletion(struct resp_client *c, const struct keyspace_options *o, bool is_drop)
 {
     const char *name = o->args.items[1];
     const int64_t keys = o->yes ? 0 : count_keyspace_keys(c, name);
@@ -387,7 +379,7 @@ static void warn_if_unwritable(struct resp_client *c, const char *name)
     print_problem("%.*s; %.*s", BYTES_ARGS(summary), BYTES_ARGS(help));
 }
 
-static int run_subcommand(struct resp_client *c, const struct options *o)
+static int run_subcommand(struct resp_client *c, const struct keyspace_options *o)
 {
     const char *verb = o->args.items[0];
     const char *args[CLI_ARGS_MAX + 1] = {"KEYSPACE"};
@@ -396,12 +388,13 @@ static int run_subcommand(struct resp_client *c, const struct options *o)
     if (strcmp(verb, "list") == 0) return run_list_subcommand(c, o);
     if (strcmp(verb, "info") == 0) return run_info_subcommand(c, o);
     if (strcmp(verb, "conflicts") == 0) return run_conflicts_subcommand(c, o);
-    if (strcmp(verb, "check") == 0)
-        return run_keyspace_check(c, o->args.items[1], o->json, o->coloured);
+    if (strcmp(verb, "check") == 0) return run_keyspace_check(c, o);
+    if (o->dry_run) return run_keyspace_preview(c, o);
     const bool is_drop = strcmp(verb, "drop") == 0;
     const bool sets_options = strcmp(verb, "create") == 0 || strcmp(verb, "alter") == 0;
     for (int i = 0; i < o->args.n; i++)
         args[1 + i] = o->args.items[i];
+    if (is_reshard_command(&o->args)) return run_reshard_command(c, o, args);
     const bool has_warned = (is_drop || sets_options) &&
                             print_dry_run_warnings(c, o->args.n + 1, args);
     if ((is_drop || strcmp(verb, "flush") == 0) && !confirm_deletion(c, o, is_drop)) return 1;
@@ -415,19 +408,18 @@ static int run_subcommand(struct resp_client *c, const struct options *o)
 
 int command_keyspace(int n, const char *const *args)
 {
-    struct cli_target target = cli_target_default();
-    struct options o = {.json = false};
+    struct keyspace_options o = {.json = false};
     const char *color = NULL;
     const struct cli_option options[] = {
         {"--json", .flag = &o.json},
         {"--yes", .flag = &o.yes},
         {"--dry-run", .flag = &o.dry_run},
-        {"--color", .value = &color, .value_hint = "auto, always or never"}};
-    const struct command_syntax syntax = {"keyspace", options, 4, &target};
+        {"--color", .value = &color, .value_hint = "auto, always or never"},
+        {0}};
     struct resp_client client;
 
     if (print_subcommand_help_if_requested(&subcommand_table, n, args)) return 0;
-    if (cli_parse_args(&syntax, n, args, &o.args) != 0) return 2;
+    if (cli_parse_args("keyspace", options, &o.target, n, args, &o.args) != 0) return 2;
     if (parse_color_option("keyspace", color, &o.coloured) != 0) return 2;
     if (find_subcommand(&subcommand_table, &o.args) == NULL) return 2;
     if (o.args.n > 2 && bytes_equal_nocase(bytes_of_str(o.args.items[o.args.n - 1]), "dryrun"))
@@ -437,9 +429,7 @@ int command_keyspace(int n, const char *const *args)
 
     if (o.dry_run && strcmp(o.args.items[0], "alter") != 0)
         return usage_error("keyspace %s: only alter has --dry-run", o.args.items[0]);
-    if (o.dry_run) return run_keyspace_preview(&target, &o.args, o.json);
-    if (is_reshard_command(&o.args)) return run_reshard_command(&target, &o.args, o.yes, o.json);
-    if (!cli_target_connect(&target, &client)) return 1;
+    if (!cli_target_connect(&o.target, &client)) return 1;
     const int code = run_subcommand(&client, &o);
     resp_client_close(&client);
     return code;

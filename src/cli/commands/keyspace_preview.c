@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Implements `sennit keyspace alter ... --dry-run`. */
-#include "cli/commands/keyspace_preview.h"
+#include "cli/commands/keyspace_command.h"
 
 #include <ctype.h>
 #include <stdarg.h>
@@ -180,26 +180,18 @@ static int print_result(struct resp_client *c, const struct resp_value *preview,
     return print_problem("the change would be refused: %.*s", ROW_TEXT_ARGS(preview, "error"));
 }
 
-int run_keyspace_preview(const struct cli_target *target, const struct arg_list *words, bool json)
+int run_keyspace_preview(struct resp_client *c, const struct keyspace_options *o)
 {
     const char *args[CLI_ARGS_MAX + 2] = {"KEYSPACE", "PREVIEW"};
-    const struct resp_value *reply;
-    struct resp_client client;
     struct owned_reply preview;
-    int code;
 
-    for (int i = 1; i < words->n; i++)
-        args[1 + i] = words->items[i];
-    if (!cli_target_connect(target, &client)) return 1;
-    if (!resp_client_call(&client, words->n + 1, args, &reply)) {
-        code = print_problem("%s", client.error);
-    } else if (reply->kind != VALUE_ARRAY || !is_well_formed(reply)) {
-        code = print_error_reply(reply);
-    } else {
-        resp_client_take_reply(&client, &preview);
-        code = print_result(&client, preview.reply, words->n + 1, args, json);
-        owned_reply_free(&preview);
-    }
-    resp_client_close(&client);
+    for (int i = 1; i < o->args.n; i++)
+        args[1 + i] = o->args.items[i];
+    const struct resp_value *reply = cli_query_array(c, o->args.n + 1, args);
+    if (reply == NULL) return 1;
+    if (!is_well_formed(reply)) return print_error_reply(reply);
+    resp_client_take_reply(c, &preview);
+    const int code = print_result(c, preview.reply, o->args.n + 1, args, o->json);
+    owned_reply_free(&preview);
     return code;
 }

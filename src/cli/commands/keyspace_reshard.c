@@ -3,7 +3,7 @@
  * cluster link polls KEYSPACE INFO meanwhile. A resharding outlives both the command's timeout and
  * the server that received the command. In those cases, KEYSPACE INFO of any server shows the
  * result. */
-#include "cli/commands/keyspace_reshard.h"
+#include "cli/commands/keyspace_command.h"
 
 #include <poll.h>
 #include <stdio.h>
@@ -148,15 +148,12 @@ static int wait_for_reshard_end(struct reshard_watcher *w)
 }
 
 static int start_reshard_and_wait(struct reshard_watcher *w, struct resp_client *c,
-                                  const struct arg_list *words, bool yes, bool json)
+                                  const struct keyspace_options *o, const char *const *args)
 {
     const struct resp_value ok = {.kind = VALUE_SIMPLE, .text = BYTES_OF("OK"), .span = 1};
-    const char *args[CLI_ARGS_MAX + 1] = {"KEYSPACE"};
 
-    for (int i = 0; i < words->n; i++)
-        args[1 + i] = words->items[i];
-    if (!confirm_if_warned(print_dry_run_warnings(c, words->n + 1, args), yes)) return 1;
-    if (!resp_client_send_command(c, words->n + 1, args)) return print_problem("%s", c->error);
+    if (!confirm_if_warned(print_dry_run_warnings(c, o->args.n + 1, args), o->yes)) return 1;
+    if (!resp_client_send_command(c, o->args.n + 1, args)) return print_problem("%s", c->error);
     const struct resp_value *reply = wait_for_reply(w, c);
     /* If the reply is UNCERTAIN but no resharding is running, the error concerns the command's
      * other options, so there is nothing to wait for. */
@@ -166,25 +163,22 @@ static int start_reshard_and_wait(struct reshard_watcher *w, struct resp_client 
     progress_hide(&w->progress);
     if (!continues && reply->kind == VALUE_ERROR) return print_error_reply(reply);
     if (continues && wait_for_reshard_end(w) != 0) return 1;
-    print_success_reply(stdout, json, &ok);
+    print_success_reply(stdout, o->json, &ok);
     return 0;
 }
 
-int run_reshard_command(const struct cli_target *target, const struct arg_list *words, bool yes,
-                        bool json)
+int run_reshard_command(struct resp_client *c, const struct keyspace_options *o,
+                        const char *const *args)
 {
     struct reshard_watcher w = {.progress = progress_begin("", 0, 0),
-                                .name = words->items[1],
-                                .target_mode = requested_mode(words),
-                                .target_shards = requested_shard_count(words)};
-    struct resp_client client;
+                                .name = o->args.items[1],
+                                .target_mode = requested_mode(&o->args),
+                                .target_shards = requested_shard_count(&o->args)};
 
-    if (!cli_target_connect(target, &client)) return 1;
     /* If the link cannot list the servers, for example for lack of permission, it can still poll
      * the target server. */
-    if (!link_open(&w.link, target, CALL_TIMEOUT_MS)) link_close(&w.link);
-    const int code = start_reshard_and_wait(&w, &client, words, yes, json);
+    if (!link_open(&w.link, &o->target, CALL_TIMEOUT_MS)) link_close(&w.link);
+    const int code = start_reshard_and_wait(&w, c, o, args);
     link_close(&w.link);
-    resp_client_close(&client);
     return code;
 }

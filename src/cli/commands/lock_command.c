@@ -68,18 +68,18 @@ static int run_lock_list(struct resp_client *c, const struct arg_list *words, bo
 
 int command_lock(int n, const char *const *args)
 {
-    struct cli_target target = cli_target_default();
+    struct cli_target target;
     struct arg_list words = {.n = 0};
     const char *color = NULL;
     bool json = false, coloured = false;
     const struct cli_option options[] = {
         {"--json", .flag = &json},
-        {"--color", .value = &color, .value_hint = "auto, always or never"}};
-    const struct command_syntax syntax = {"lock", options, 2, &target};
+        {"--color", .value = &color, .value_hint = "auto, always or never"},
+        {0}};
     struct resp_client client;
 
     if (print_subcommand_help_if_requested(&subcommand_table, n, args)) return 0;
-    if (cli_parse_args(&syntax, n, args, &words) != 0) return 2;
+    if (cli_parse_args("lock", options, &target, n, args, &words) != 0) return 2;
     if (parse_color_option("lock", color, &coloured) != 0) return 2;
     if (find_subcommand(&subcommand_table, &words) == NULL) return 2;
 

@@ -158,11 +158,10 @@ static int parse_mirror_options(int n, const char *const *args, struct connectio
         {"--switch", .flag = &o->is_switchover},
         /* For a server whose setting mirror-from has been removed. */
         {"--unregister", .flag = &o->only_unregisters},
-        {"--timeout", .value = &timeout, .value_hint = "a number of seconds"}};
-    const struct command_syntax syntax = {"mirror", options, sizeof options / sizeof *options,
-                                          NULL};
+        {"--timeout", .value = &timeout, .value_hint = "a number of seconds"},
+        {0}};
 
-    if (cli_parse_args(&syntax, n, args, &o->keyspaces) != 0) return 2;
+    if (cli_parse_args("mirror", options, NULL, n, args, &o->keyspaces) != 0) return 2;
     const int code = check_choice_of_keyspaces(sides, o, is_all, *promotes);
     if (code != 0) return code;
     const char *error = verify_options_parse(&o->verify);

@@ -42,7 +42,7 @@ static int find_http_address(const char *flag, struct endpoint *out)
 {
     const char *http = flag != NULL ? flag : getenv_trimmed("SENNIT_HTTP");
     const char *client = getenv_trimmed("SENNIT_CLIENT");
-    struct endpoint at = cli_target_default().server;
+    struct endpoint at = {"127.0.0.1", 6379};
 
     if (http != NULL) {
         if (endpoint_parse(bytes_of_str(http), out)) return 0;
@@ -99,14 +99,12 @@ static bool connect_and_get(const struct endpoint *at, const struct cli_credenti
 {
     char address[CONFIG_ENDPOINT_TEXT_MAX];
     struct resp_client c;
-
-    endpoint_format(at, address);
     const bool is_open = resp_client_open(&c, at, PROBE_TIMEOUT_MS, credentials);
     const bool replied = is_open && http_get(&c, path, response);
     if (!is_open || c.is_denied)
         print_problem("probe: %s", c.error);
     else if (!replied)
-        print_problem("probe: no response from %s: %s", address, c.error);
+        print_problem("probe: no response from %s: %s", endpoint_format(at, address), c.error);
     resp_client_close(&c);
     return replied;
 }
@@ -150,8 +148,7 @@ static int run_probe(const struct endpoint *at, const struct cli_credentials *cr
         replied = connect_and_get(at, &unverified, path, response);
         SSL_CTX_free(unverified.tls);
     }
-    endpoint_format(at, address);
-    return replied ? report_probe_result(response, address) : 1;
+    return replied ? report_probe_result(response, endpoint_format(at, address)) : 1;
 }
 
 int command_probe(int n, const char *const *args)
@@ -161,13 +158,13 @@ int command_probe(int n, const char *const *args)
     const struct cli_option options[] = {
         {"--http", .value = &http, .value_hint = "HOST:PORT"},
         {"--profile", .value = &ignored_profile, .value_hint = "a file"},
-        CREDENTIAL_OPTIONS(&tls_options)};
-    const struct command_syntax syntax = {"probe", options, sizeof options / sizeof *options, NULL};
+        CREDENTIAL_OPTIONS(&tls_options),
+        {0}};
     struct endpoint address;
     struct arg_list words;
 
     if (print_help_if_requested(help, n, args)) return 0;
-    int code = cli_parse_args(&syntax, n, args, &words);
+    int code = cli_parse_args("probe", options, NULL, n, args, &words);
     if (code != 0) return code;
     const bool live = arg_list_contains(&words, "live");
     if (words.n > 1 || (words.n == 1 && !live && !arg_list_contains(&words, "ready")))

@@ -30,12 +30,12 @@ int command_recover(int n, const char *const *args)
     bool yes = false;
     const struct cli_option options[] = {
         {"--data", .value = &data, .value_hint = "a value: the data directory"},
-        {"--yes", .flag = &yes}};
-    const struct command_syntax syntax = {"recover", options, 2, NULL};
+        {"--yes", .flag = &yes},
+        {0}};
     struct arg_list words;
 
     if (print_help_if_requested(help, n, args)) return 0;
-    if (cli_parse_args(&syntax, n, args, &words) != 0) return 2;
+    if (cli_parse_args("recover", options, NULL, n, args, &words) != 0) return 2;
     if (words.n > 0)
         return usage_error("recover: unknown argument '%s'; pass the data directory with --data",
                            words.items[0]);

@@ -96,12 +96,11 @@ static int parse_restore_options(struct restore_options *opts, int n, const char
         {"--yes", .flag = &opts->yes},
         {"--no-users", .flag = &opts->without_users},
         {"--no-regions", .flag = &opts->without_regions},
-        {"--json", .flag = &opts->json}};
-    const struct command_syntax grammar = {"restore", options, sizeof options / sizeof *options,
-                                           NULL};
+        {"--json", .flag = &opts->json},
+        {0}};
     struct arg_list words;
 
-    if (cli_parse_args(&grammar, n, args, &words) != 0) return 2;
+    if (cli_parse_args("restore", options, NULL, n, args, &words) != 0) return 2;
     if (connection_load(&connection, &opts->target) != 0) return 2;
     if (opts->patterns.n > 0 && opts->keyspaces.n == 0)
         return usage_error("restore: --match needs --keyspace");
@@ -122,10 +121,9 @@ static int parse_restore_options(struct restore_options *opts, int n, const char
 
 int command_restore(int n, const char *const *args)
 {
-    struct restore_options opts = {.target = cli_target_default()};
+    struct restore_options opts = {0};
 
     if (print_help_if_requested(help, n, args)) return 0;
     const int exit_code = parse_restore_options(&opts, n, args);
-    if (exit_code != 0) return exit_code;
-    return restore_backup(&opts);
+    return exit_code != 0 ? exit_code : restore_backup(&opts);
 }

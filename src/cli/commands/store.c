@@ -97,13 +97,13 @@ int command_store(int n, const char *const *args)
     const struct cli_option options[] = {
         {"--data", .value = &data, .value_hint = "a value: the data directory"},
         {"--shard", .value = &shard, .value_hint = "a value: the number of a shard"},
-        {"--yes", .flag = &yes}};
-    const struct command_syntax syntax = {"store", options, 3, NULL};
+        {"--yes", .flag = &yes},
+        {0}};
     struct arg_list words;
     int64_t number;
 
     if (print_subcommand_help_if_requested(&subcommand_table, n, args)) return 0;
-    if (cli_parse_args(&syntax, n, args, &words) != 0) return 2;
+    if (cli_parse_args("store", options, NULL, n, args, &words) != 0) return 2;
     if (words.n == 1 && strcmp(words.items[0], "downgrade") == 0)
         return shard == NULL ? run_on_data_dir(data, 0)
                              : usage_error("store downgrade: --shard does not apply");

@@ -97,17 +97,6 @@ static void normalize_whitespace(struct bytes text, struct buf *out)
     buf_put_u8(out, '\n');
 }
 
-/* Removes and returns the first line of a text that ends with '\n'. */
-static struct bytes pop_line(struct bytes *rest)
-{
-    const uint8_t *end = memchr(rest->at, '\n', rest->len);
-    check(end != NULL);
-    const struct bytes line = {rest->at, (size_t)(end - rest->at)};
-
-    *rest = (struct bytes){end + 1, rest->len - line.len - 1};
-    return line;
-}
-
 enum { CHECKSUM_LINE_BYTES = sizeof "end 12345678\n" - 1 };
 
 static void format_checksum_line(struct bytes lines, char end[CHECKSUM_LINE_BYTES + 1])
@@ -118,10 +107,11 @@ static void format_checksum_line(struct bytes lines, char end[CHECKSUM_LINE_BYTE
 /* Checks the first and the last line of the normalized *text, and removes them. */
 static bool strip_header_and_checksum(const struct cursor_file *f, struct bytes *text)
 {
-    struct bytes first = pop_line(text);
+    struct bytes first;
     char end[CHECKSUM_LINE_BYTES + 1];
 
-    if (!bytes_equal(feed_pop_word(&first), BYTES_OF(MAGIC)))
+    if (!bytes_pop_until(text, '\n', &first) ||
+        !bytes_equal(feed_pop_word(&first), BYTES_OF(MAGIC)))
         return report_unusable_file(f, "was not written by `sennit feed`" ADVICE);
     if (!bytes_equal_str(first, " 1"))
         return report_unusable_file(f,
@@ -168,8 +158,8 @@ bool cursor_file_load(const struct cursor_file *f, struct feed_reader *r)
     normalize_whitespace(buf_bytes(&raw), &text);
     struct bytes lines = buf_bytes(&text);
     ok = ok && strip_header_and_checksum(f, &lines);
-    while (ok && lines.len > 0)
-        ok = add_saved_stream(f, r, pop_line(&lines), &current);
+    for (struct bytes line; ok && bytes_pop_until(&lines, '\n', &line);)
+        ok = add_saved_stream(f, r, line, &current);
     buf_free(&raw);
     buf_free(&text);
     buf_free(&name);

@@ -286,7 +286,7 @@ int command_feed(int n, const char *const *args)
 {
     static struct feed_job job = {.file.fd = -1};
     static struct mem mem;
-    struct cli_target target = cli_target_default();
+    struct cli_target target;
     const char *from = "snapshot";
     struct arg_list words;
     bool is_catalog = false;
@@ -295,12 +295,11 @@ int command_feed(int n, const char *const *args)
         {"--cursor-file", .value = &job.file.name, .value_hint = "a file"},
         {"--from", .value = &from, .value_hint = "snapshot or now"},
         {"--once", .flag = &job.is_once},
-        {"--resnapshot", .flag = &job.may_resnapshot}};
-    const struct command_syntax syntax = {"feed", options, sizeof options / sizeof *options,
-                                          &target};
+        {"--resnapshot", .flag = &job.may_resnapshot},
+        {0}};
 
     if (print_help_if_requested(help, n, args)) return 0;
-    if (cli_parse_args(&syntax, n, args, &words) != 0) return 2;
+    if (cli_parse_args("feed", options, &target, n, args, &words) != 0) return 2;
     if (is_catalog && words.n != 0) return usage_error("feed: --catalog takes no keyspace");
     if (!is_catalog && words.n != 1)
         return usage_error("feed: expected one keyspace; see `sennit feed --help`");

@@ -1,7 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Implements the help text and the options of `sennit cluster setup`. */
-#include "cli/setup/setup_command.h"
-
 #include "backup/objects/s3/config.h"
 #include "backup/objects/s3/text.h"
 #include "cli/cert/issue.h"
@@ -125,12 +123,9 @@ static int parse_options(struct setup *s, int n, const char *const *args)
         {"--renew", .flag = &s->renew},
         {"--config-dir", .value = &s->config_dir, .value_hint = "a directory"},
         {"--kubernetes", .value = &s->kubernetes_namespace, .value_hint = "a namespace"},
-    };
-    const struct command_syntax syntax = {.command = "cluster setup",
-                                          .options = options,
-                                          .n_options = sizeof options / sizeof *options};
+        {0}};
 
-    if (cli_parse_args(&syntax, n, args, &s->host_args) != 0) return 2;
+    if (cli_parse_args("cluster setup", options, NULL, n, args, &s->host_args) != 0) return 2;
     if (strlen(s->dir) > CONFIG_PATH_MAX)
         return usage_error("cluster setup: --dir is too long: at most %d bytes", CONFIG_PATH_MAX);
     return check_options(s) ? 0 : usage_error("cluster setup: %s", s->why.text);

@@ -457,22 +457,18 @@ static int parse_watch_interval(struct options *opts, const struct arg_list *wor
 int command_status(int n, const char *const *args)
 {
     static struct cluster_link link; /* Static because it is too large for the stack. */
-    struct options opts = {.target = cli_target_default(),
-                           .interval_ms = WATCH_INTERVAL_DEFAULT_MS};
+    struct options opts = {.interval_ms = WATCH_INTERVAL_DEFAULT_MS};
     const char *color = NULL;
     const struct cli_option options[] = {
         {"--json", .flag = &opts.json},
         {"--watch", .flag = &opts.watch},
         {"--all", .flag = &opts.all},
-        {"--color", .value = &color, .value_hint = "auto, always or never"}};
-    const struct command_syntax syntax = {"status", options, 4, &opts.target};
+        {"--color", .value = &color, .value_hint = "auto, always or never"},
+        {0}};
     struct arg_list words;
 
-    if (has_help_flag(n, args)) {
-        fputs(help, stdout);
-        return 0;
-    }
-    int rc = cli_parse_args(&syntax, n, args, &words);
+    if (print_help_if_requested(help, n, args)) return 0;
+    int rc = cli_parse_args("status", options, &opts.target, n, args, &words);
     if (rc == 0) rc = parse_watch_interval(&opts, &words);
     if (rc == 0) rc = parse_color_option("status", color, &opts.coloured);
     if (rc != 0) return rc;

@@ -226,13 +226,13 @@ int command_up(int n, const char *const *args)
         {"--port", .value = &port_text, .value_hint = "a value"},
         {"--regions", .value = &regions, .value_hint = "a list such as eu,us,ap"},
         {"--rtt", .value = &rtt_text, .value_hint = "a time such as 80ms"},
-        CREDENTIAL_OPTIONS(&up.credential_options)};
-    const struct command_syntax syntax = {"up", options, sizeof options / sizeof *options, NULL};
+        CREDENTIAL_OPTIONS(&up.credential_options),
+        {0}};
     struct arg_list words;
     int64_t nodes = 0, port, http_port = 0;
 
     if (print_help_if_requested(help, n, args)) return 0;
-    int rc = cli_parse_args(&syntax, n, args, &words);
+    int rc = cli_parse_args("up", options, NULL, n, args, &words);
     if (rc != 0) return rc;
     if (words.n > 0) return usage_error("up: unknown argument '%s'", words.items[0]);
     unset_server_variables();

@@ -37,12 +37,14 @@ bool setup_make_folder(struct setup *s, const char *folder)
     return mkdir(folder, 0700) == 0 || errno == EEXIST || fail_with_errno(s, "create", folder);
 }
 
-bool setup_read_file(struct setup *s, const char *folder, const char *name, struct buf *out)
+bool setup_read_file(struct setup *s, const char *folder, const char *name, struct bytes *out)
 {
+    struct buf text = buf_new(s->mem);
     char path[PATH_MAX];
 
     snprintf(path, sizeof path, "%s/%s", folder, name);
-    const char *problem = config_read_text_file(path, out);
+    const char *problem = config_read_text_file(path, &text);
+    *out = buf_bytes(&text);
     return problem == NULL || config_error_set(&s->why, "cannot read %.600s: %s", path, problem);
 }
 
@@ -65,37 +67,35 @@ bool setup_write_file(struct setup *s, const char *folder, const char *name, str
     return ok;
 }
 
-bool setup_write_and_free(struct setup *s, const char *folder, const char *name,
-                          struct buf *content, mode_t mode)
-{
-    const bool ok = setup_write_file(s, folder, name, buf_bytes(content), mode);
-
-    buf_free(content);
-    return ok;
-}
-
 bool setup_write_random_secret(struct setup *s, const char *folder, const char *name,
                                char out[SECRET_DIGITS + 1])
 {
     uint8_t random[SECRET_DIGITS / 2];
-    struct buf line = buf_new(&s->mem);
+    struct buf line = buf_new(s->mem);
 
     if (RAND_priv_bytes(random, sizeof random) != 1)
         return config_error_set(&s->why, "OpenSSL has no secure random numbers");
     for (size_t i = 0; i < sizeof random; i++)
         snprintf(out + 2 * i, 3, "%02x", random[i]);
     buf_putf(&line, "%s\n", out);
-    return setup_write_and_free(s, folder, name, &line, MODE_PRIVATE);
+    return setup_write_file(s, folder, name, buf_bytes(&line), MODE_PRIVATE);
+}
+
+bool setup_copy_file(struct setup *s, const char *from, const char *to, const char *name)
+{
+    const char *suffix = strrchr(name, '.');
+    const mode_t mode = suffix != NULL && strcmp(suffix, ".crt") == 0 ? MODE_PUBLIC : MODE_PRIVATE;
+    struct bytes text;
+
+    return setup_read_file(s, from, name, &text) && setup_write_file(s, to, name, text, mode);
 }
 
 bool setup_copy_authority(struct setup *s, const char *folder, const char *name)
 {
-    struct buf text = buf_new(&s->mem);
-    const bool ok = setup_read_file(s, "authority", "ca.crt", &text) &&
-                    setup_write_file(s, folder, name, buf_bytes(&text), MODE_PUBLIC);
+    struct bytes text;
 
-    buf_free(&text);
-    return ok;
+    return setup_read_file(s, "authority", "ca.crt", &text) &&
+           setup_write_file(s, folder, name, text, MODE_PUBLIC);
 }
 
 /* ---- folders ---- */

@@ -13,18 +13,17 @@ enum { MODE_PRIVATE = 0600, MODE_PUBLIC = 0644, SECRET_DIGITS = 64 };
 bool setup_file_exists(const char *folder, const char *name);
 /* Creates a folder that only its owner can enter, unless the folder exists. */
 MUST_USE bool setup_make_folder(struct setup *s, const char *folder);
-/* Appends the contents of a text file to `out`. */
+/* Sets *out to the contents of a text file, which are empty after a failure. */
 MUST_USE bool setup_read_file(struct setup *s, const char *folder, const char *name,
-                              struct buf *out);
+                              struct bytes *out);
 /* Creates or replaces a file atomically and durably. */
 MUST_USE bool setup_write_file(struct setup *s, const char *folder, const char *name,
                                struct bytes content, mode_t mode);
-/* Works like setup_write_file(), and frees `content`. */
-MUST_USE bool setup_write_and_free(struct setup *s, const char *folder, const char *name,
-                                   struct buf *content, mode_t mode);
 /* Writes a private file with 256 random bits as hexadecimal digits, and copies those to `out`. */
 MUST_USE bool setup_write_random_secret(struct setup *s, const char *folder, const char *name,
                                         char out[SECRET_DIGITS + 1]);
+/* Copies the text file `name` to another folder. Only a certificate becomes public. */
+MUST_USE bool setup_copy_file(struct setup *s, const char *from, const char *to, const char *name);
 /* Copies the authority's certificate to folder/name. */
 MUST_USE bool setup_copy_authority(struct setup *s, const char *folder, const char *name);
 

@@ -33,18 +33,17 @@ static bool add_existing_host(struct setup *s, const char *parent, const char *f
                               void *context)
 {
     struct setup_host host = {.is_new = false};
-    struct buf text = buf_new(&s->mem);
+    struct bytes text;
 
     (void)parent;
     (void)context;
     if (is_reserved(folder) || !setup_file_exists(folder, "sennit.conf")) return true;
-    const bool ok = setup_read_file(s, folder, "sennit.conf", &text);
+    if (!setup_read_file(s, folder, "sennit.conf", &text)) return false;
     snprintf(host.address, sizeof host.address, "%s", folder);
-    setup_find_setting(buf_bytes(&text), "name", host.name, sizeof host.name);
-    setup_find_setting(buf_bytes(&text), "region", host.region, sizeof host.region);
-    setup_find_setting(buf_bytes(&text), "zone", host.zone, sizeof host.zone);
-    buf_free(&text);
-    return ok && append_host(s, &host);
+    setup_find_setting(text, "name", host.name, sizeof host.name);
+    setup_find_setting(text, "region", host.region, sizeof host.region);
+    setup_find_setting(text, "zone", host.zone, sizeof host.zone);
+    return append_host(s, &host);
 }
 
 bool setup_find_existing_hosts(struct setup *s)
@@ -193,8 +192,7 @@ void setup_put_endpoint(struct buf *out, const struct setup_host *host, uint16_t
     char text[CONFIG_ENDPOINT_TEXT_MAX];
 
     memcpy(endpoint.host, host->address, sizeof endpoint.host);
-    endpoint_format(&endpoint, text);
-    buf_putf(out, "%s", text);
+    buf_putf(out, "%s", endpoint_format(&endpoint, text));
 }
 
 void setup_put_endpoints(const struct setup *s, uint32_t n, uint16_t port, struct buf *out)

@@ -39,15 +39,16 @@ void setup_put_pod_names(const struct setup *s, struct buf *out)
 
 static bool put_secret_key(struct setup *s, const char *folder, const char *name, void *context)
 {
-    struct buf *out = context, content = buf_new(&s->mem);
-    const bool ok = setup_read_file(s, folder, name, &content);
+    struct buf *out = context;
+    struct bytes content;
+
+    if (!setup_read_file(s, folder, name, &content)) return false;
 
     buf_putf(out, "  \"%s\": \"", name);
     buf_reserve(out, (content.len + 2) / 3 * 4 + 1);
     out->len += (size_t)EVP_EncodeBlock(out->at + out->len, content.at, (int)content.len);
     buf_putf(out, "\"\n");
-    buf_free(&content);
-    return ok;
+    return true;
 }
 
 bool setup_write_kubernetes_secrets(struct setup *s)
@@ -58,19 +59,16 @@ bool setup_write_kubernetes_secrets(struct setup *s)
                    {"sennit-admin", "admin"},
                    {"sennit-app", "app"},
                    {"sennit-monitor", "monitor"}};
-    struct buf out = buf_new(&s->mem);
-    bool ok = true;
+    struct buf out = buf_new(s->mem);
 
     buf_putf(&out, "# `sennit cluster setup` rebuilds this file from the folders beside it.\n");
-    for (size_t i = 0; ok && i < sizeof secrets / sizeof *secrets; i++) {
+    for (size_t i = 0; i < sizeof secrets / sizeof *secrets; i++) {
         if (!setup_file_exists(".", secrets[i].folder)) continue;
         buf_putf(&out,
                  "---\napiVersion: v1\nkind: Secret\nmetadata:\n  name: %s\n  namespace: \"%s\"\n"
                  "type: Opaque\ndata:\n",
                  secrets[i].name, s->kubernetes_namespace);
-        ok = setup_for_each_entry(s, secrets[i].folder, put_secret_key, &out);
+        if (!setup_for_each_entry(s, secrets[i].folder, put_secret_key, &out)) return false;
     }
-    ok = ok && setup_write_file(s, ".", "secret.yaml", buf_bytes(&out), MODE_PRIVATE);
-    buf_free(&out);
-    return ok;
+    return setup_write_file(s, ".", "secret.yaml", buf_bytes(&out), MODE_PRIVATE);
 }

@@ -20,24 +20,21 @@ enum { N_USERS = sizeof users / sizeof *users };
 
 bool setup_create_users(struct setup *s)
 {
-    struct buf acl = buf_new(&s->mem);
+    struct buf acl = buf_new(s->mem);
     char password[SECRET_DIGITS + 1];
-    bool ok = true;
 
     buf_putf(&acl, "# Once the cluster exists, this file is ignored. Use ACL SETUSER then.\n"
                    "user default off\n");
-    for (size_t i = 0; ok && i < N_USERS; i++) {
+    for (size_t i = 0; i < N_USERS; i++) {
         const char *name = users[i].name;
-        ok = setup_make_folder(s, name) && setup_copy_authority(s, name, "ca.crt") &&
-             setup_write_random_secret(s, name, "password", password);
-        if (!ok) break;
+        if (!setup_make_folder(s, name) || !setup_copy_authority(s, name, "ca.crt") ||
+            !setup_write_random_secret(s, name, "password", password))
+            return false;
         buf_putf(&acl, "\n# %s\nuser %s on ", users[i].purpose, name);
         meta_users_put_hash_rule(&acl, '#', bytes_of_str(password));
         buf_putf(&acl, " %s\n", users[i].rules);
     }
-    ok = ok && setup_write_file(s, "shared", "users.acl", buf_bytes(&acl), MODE_PRIVATE);
-    buf_free(&acl);
-    return ok;
+    return setup_write_file(s, "shared", "users.acl", buf_bytes(&acl), MODE_PRIVATE);
 }
 
 /* Appends the profile `old` with the current servers in its line `server`. */
@@ -55,26 +52,17 @@ static void put_updated_profile(const struct setup *s, struct bytes old, struct 
     }
 }
 
-/* Copies a secret, so that the administrator's folder works on its own. */
-static bool copy_to_admin(struct setup *s, const char *name)
-{
-    struct buf content = buf_new(&s->mem);
-    const bool ok = setup_read_file(s, "shared", name, &content) &&
-                    setup_write_file(s, "admin", name, buf_bytes(&content), MODE_PRIVATE);
-
-    buf_free(&content);
-    return ok;
-}
-
-/* Appends the lines with which `sennit restore` finds the backup. */
+/* Appends the lines with which `sennit restore` finds the backup. Copies the secrets that they
+ * name, so that the administrator's folder works on its own. */
 static bool add_backup_lines(struct setup *s, struct buf *profile)
 {
     if (s->backup_to == NULL) return true;
     buf_putf(profile, "backup-to = %s\nbackup-key-file = backup.key\n", s->backup_to);
     if (s->s3_credentials_file != NULL)
         buf_putf(profile, "backup-credentials-file = " SETUP_S3_CREDENTIALS "\n");
-    return copy_to_admin(s, "backup.key") &&
-           (s->s3_credentials_file == NULL || copy_to_admin(s, SETUP_S3_CREDENTIALS));
+    return setup_copy_file(s, "shared", "admin", "backup.key") &&
+           (s->s3_credentials_file == NULL ||
+            setup_copy_file(s, "shared", "admin", SETUP_S3_CREDENTIALS));
 }
 
 static bool put_first_profile(struct setup *s, const char *user, struct buf *out)
@@ -90,15 +78,14 @@ static bool put_first_profile(struct setup *s, const char *user, struct buf *out
 
 static bool write_profile(struct setup *s, const char *user)
 {
-    struct buf old = buf_new(&s->mem), new = buf_new(&s->mem);
+    struct buf first = buf_new(s->mem), new = buf_new(s->mem);
+    struct bytes old = {0};
 
-    bool ok = s->is_first_run ? put_first_profile(s, user, &old)
-                              : setup_read_file(s, user, "profile", &old);
-    put_updated_profile(s, buf_bytes(&old), &new);
-    ok = ok && setup_write_file(s, user, "profile", buf_bytes(&new), MODE_PRIVATE);
-    buf_free(&old);
-    buf_free(&new);
-    return ok;
+    if (!(s->is_first_run ? put_first_profile(s, user, &first)
+                          : setup_read_file(s, user, "profile", &old)))
+        return false;
+    put_updated_profile(s, s->is_first_run ? buf_bytes(&first) : old, &new);
+    return setup_write_file(s, user, "profile", buf_bytes(&new), MODE_PRIVATE);
 }
 
 bool setup_write_profiles(struct setup *s)

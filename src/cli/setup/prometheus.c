@@ -39,7 +39,7 @@ bool setup_write_prometheus(struct setup *s)
 {
     const bool is_standby = s->standby_name[0] != 0;
     char name[sizeof "sennit-targets-.yml" + CONFIG_NAME_MAX];
-    struct buf targets = buf_new(&s->mem);
+    struct buf targets = buf_new(s->mem);
 
     if (!setup_file_exists(".", FOLDER) && !create_configuration(s)) return false;
     buf_putf(&targets, "# `sennit cluster setup` replaces this file.\n- targets:\n");
@@ -51,5 +51,5 @@ bool setup_write_prometheus(struct setup *s)
     /* The alert rules treat each job as one cluster. */
     if (is_standby) buf_putf(&targets, "  labels:\n    job: \"sennit-%s\"\n", s->standby_name);
     snprintf(name, sizeof name, "sennit-targets%s%s.yml", is_standby ? "-" : "", s->standby_name);
-    return setup_write_and_free(s, FOLDER, name, &targets, MODE_PUBLIC);
+    return setup_write_file(s, FOLDER, name, buf_bytes(&targets), MODE_PUBLIC);
 }

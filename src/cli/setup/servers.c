@@ -39,18 +39,15 @@ static void put_own_settings(const struct setup *s, const char *dir, struct buf 
 static bool write_shared_settings(struct setup *s)
 {
     const char *dir = s->config_dir != NULL ? s->config_dir : "/etc/sennit";
-    struct buf conf = buf_new(&s->mem);
-    bool ok = true;
+    struct buf conf = buf_new(s->mem);
 
     buf_putf(&conf, "# The settings below are equal on all servers. See `man sennit.conf`.\n");
-    if (s->standby_of != NULL)
-        ok = setup_put_standby_settings(s, &conf);
-    else
+    if (s->standby_of == NULL)
         put_client_settings(dir, &conf);
+    else if (!setup_put_standby_settings(s, &conf))
+        return false;
     put_own_settings(s, dir, &conf);
-    ok = ok && setup_write_file(s, "shared", "sennit.conf", buf_bytes(&conf), MODE_PRIVATE);
-    buf_free(&conf);
-    return ok;
+    return setup_write_file(s, "shared", "sennit.conf", buf_bytes(&conf), MODE_PRIVATE);
 }
 
 bool setup_create_shared_files(struct setup *s)
@@ -77,9 +74,12 @@ static bool add_s3_credentials(struct setup *s, const char *folder)
 /* Reads the saved aliases into `out`, one per line, and adds and saves those of --alias. */
 static bool merge_aliases(struct setup *s, struct buf *out)
 {
+    struct bytes saved = {0};
+
     if (setup_file_exists("authority", "aliases") &&
-        !setup_read_file(s, "authority", "aliases", out))
+        !setup_read_file(s, "authority", "aliases", &saved))
         return false;
+    buf_set(out, saved);
     if (out->len > 0 && out->at[out->len - 1] != '\n') buf_put_u8(out, '\n');
     const size_t saved_len = out->len;
     for (int i = 0; i < s->aliases.n; i++)
@@ -99,27 +99,25 @@ static bool issue_certificate(struct setup *s, const struct setup_host *host, co
                                    .out_dir = folder,
                                    .hosts = names,
                                    .overwrite = true};
-    struct buf text = buf_new(&s->mem);
+    struct buf text = buf_new(s->mem);
     char *rest;
 
-    bool ok = merge_aliases(s, &text);
+    if (!merge_aliases(s, &text)) return false;
     if (host != NULL)
         buf_putf(&text, "%s\n", host->address);
     else
         setup_put_pod_names(s, &text);
     buf_put_u8(&text, 0);
-    for (const char *name = strtok_r((char *)text.at, " \t\r\n", &rest); ok && name != NULL;
+    for (const char *name = strtok_r((char *)text.at, " \t\r\n", &rest); name != NULL;
          name = strtok_r(NULL, " \t\r\n", &rest)) {
-        ok = request.n_hosts < CERTIFICATE_NAMES_MAX ||
-             config_error_set(&s->why,
-                              "too many names for a certificate: at most %d; remove some "
-                              "from authority/aliases",
-                              CERTIFICATE_NAMES_MAX);
-        if (ok) names[request.n_hosts++] = name;
+        if (request.n_hosts == CERTIFICATE_NAMES_MAX)
+            return config_error_set(&s->why,
+                                    "too many names for a certificate: at most %d; remove some "
+                                    "from authority/aliases",
+                                    CERTIFICATE_NAMES_MAX);
+        names[request.n_hosts++] = name;
     }
-    ok = ok && cert_issue(&request, &s->why);
-    buf_free(&text);
-    return ok;
+    return cert_issue(&request, &s->why);
 }
 
 /* ---- a server's folder ---- */
@@ -163,13 +161,14 @@ static bool copy_shared_file(struct setup *s, const char *shared, const char *na
 {
     const struct new_folder *to = context;
     const mode_t mode = strcmp(name, "ca.crt") == 0 ? MODE_PUBLIC : MODE_PRIVATE;
-    struct buf text = buf_new(&s->mem);
+    struct buf text = buf_new(s->mem);
+    struct bytes content;
+
+    if (!setup_read_file(s, shared, name, &content)) return false;
 
     if (to->host != NULL && strcmp(name, "sennit.conf") == 0) put_host_settings(s, to->host, &text);
-    const bool ok = setup_read_file(s, shared, name, &text) &&
-                    setup_write_file(s, to->path, name, buf_bytes(&text), mode);
-    buf_free(&text);
-    return ok;
+    buf_put(&text, content.at, content.len);
+    return setup_write_file(s, to->path, name, buf_bytes(&text), mode);
 }
 
 static bool write_server_folder(struct setup *s, const struct setup_host *host, const char *folder)

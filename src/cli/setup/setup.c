@@ -77,15 +77,12 @@ static int create_directory(struct setup *s)
 static bool check_file_is_unchanged(struct setup *s, const char *folder, const char *name,
                                     struct bytes given, const char *advice)
 {
-    struct buf saved = buf_new(&s->mem);
-    const bool ok =
-        !setup_file_exists(folder, name) ||
-        (setup_read_file(s, folder, name, &saved) &&
-         (bytes_equal(buf_bytes(&saved), given) ||
-          config_error_set(&s->why, "%s/%s has other contents; %s", folder, name, advice)));
+    struct bytes saved;
 
-    buf_free(&saved);
-    return ok;
+    return !setup_file_exists(folder, name) ||
+           (setup_read_file(s, folder, name, &saved) &&
+            (bytes_equal(saved, given) ||
+             config_error_set(&s->why, "%s/%s has other contents; %s", folder, name, advice)));
 }
 
 static bool check_settings_are_unchanged(struct setup *s, struct bytes conf)
@@ -111,12 +108,11 @@ static bool check_settings_are_unchanged(struct setup *s, struct bytes conf)
 static bool check_options_match(struct setup *s)
 {
     const char *namespace = s->kubernetes_namespace;
-    struct buf conf = buf_new(&s->mem);
-    const bool ok = setup_read_file(s, "shared", "sennit.conf", &conf) &&
-                    check_settings_are_unchanged(s, buf_bytes(&conf));
+    struct bytes conf;
 
-    buf_free(&conf);
-    if (!ok) return false;
+    if (!setup_read_file(s, "shared", "sennit.conf", &conf) ||
+        !check_settings_are_unchanged(s, conf))
+        return false;
     if (setup_file_exists("authority", SETUP_NAMESPACE_FILE) != (namespace != NULL))
         return config_error_set(&s->why,
                                 "the first run was %s --kubernetes; repeat that, or "
@@ -135,15 +131,14 @@ static bool check_options_match(struct setup *s)
 /* Fails if --alias has a new name that the existing certificates would lack. */
 static bool check_aliases_are_known(struct setup *s)
 {
-    struct buf saved = buf_new(&s->mem);
+    struct bytes saved = {0};
     bool ok = !setup_file_exists("authority", "aliases") ||
               setup_read_file(s, "authority", "aliases", &saved);
 
     for (int i = 0; ok && !s->renew && i < s->aliases.n; i++)
-        ok = setup_text_has_line(buf_bytes(&saved), s->aliases.items[i]) ||
+        ok = setup_text_has_line(saved, s->aliases.items[i]) ||
              config_error_set(&s->why, "the existing certificates lack %.300s; add --renew",
                               s->aliases.items[i]);
-    buf_free(&saved);
     return ok;
 }
 

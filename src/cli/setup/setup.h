@@ -59,7 +59,8 @@ struct setup {
     struct arg_list host_args, aliases;
     bool renew;
 
-    struct mem mem;
+    /* A temporary allocator (base/temporary.h). The buffers are freed together when the run ends. */
+    struct mem *mem;
     struct buf s3_credentials; /* The contents of s3_credentials_file. */
     bool is_first_run;
     bool needs_s3_credentials; /* The backup goes to S3, but shared/ has no credentials. */

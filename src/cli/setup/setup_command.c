@@ -2,6 +2,7 @@
 /* Implements the help text and the options of `sennit cluster setup`. */
 #include "backup/objects/s3/config.h"
 #include "backup/objects/s3/text.h"
+#include "base/temporary.h"
 #include "cli/cert/issue.h"
 #include "cli/cli.h"
 #include "cli/setup/setup.h"
@@ -134,7 +135,7 @@ static int parse_options(struct setup *s, int n, const char *const *args)
 static int run_and_print(struct setup *s)
 {
     static char dir[CONFIG_PATH_MAX + 1];
-    struct buf quoted = buf_new(&s->mem);
+    struct buf quoted = buf_new(s->mem);
     size_t len = strlen(s->dir);
 
     while (len > 1 && s->dir[len - 1] == '/')
@@ -146,7 +147,6 @@ static int run_and_print(struct setup *s)
     const bool is_quoted = shell_put_operand(&quoted, bytes_of_str(dir));
     buf_put_u8(&quoted, 0);
     setup_print_next_steps(s, is_quoted ? (const char *)quoted.at + strlen(" ") : "DIR");
-    buf_free(&quoted);
     return 0;
 }
 
@@ -155,10 +155,11 @@ int command_cluster_setup(int n, const char *const *args)
     static struct setup s = {.dir = "sennit-setup"}; /* Too large for the stack. */
 
     if (print_help_if_requested(help, n, args)) return 0;
-    s.mem = memory_malloc_allocator();
-    s.s3_credentials = buf_new(&s.mem);
+    struct mem heap = memory_malloc_allocator();
+    s.mem = temporary_mem_new(&heap);
+    s.s3_credentials = buf_new(s.mem);
     int code = parse_options(&s, n, args);
     if (code == 0) code = run_and_print(&s);
-    buf_free(&s.s3_credentials);
+    temporary_mem_free(s.mem);
     return code;
 }

@@ -39,7 +39,8 @@ bool setup_source_has_file(const struct setup *s, const char *folder, const char
     return setup_file_exists(source_folder(s, folder, path), name);
 }
 
-static bool read_source_file(struct setup *s, const char *folder, const char *name, struct buf *out)
+static bool read_source_file(struct setup *s, const char *folder, const char *name,
+                             struct bytes *out)
 {
     char path[FOLDER_PATH_MAX];
 
@@ -48,14 +49,9 @@ static bool read_source_file(struct setup *s, const char *folder, const char *na
 
 static bool copy_source_file(struct setup *s, const char *folder, const char *name)
 {
-    const char *suffix = strrchr(name, '.');
-    const mode_t mode = suffix != NULL && strcmp(suffix, ".crt") == 0 ? MODE_PUBLIC : MODE_PRIVATE;
-    struct buf text = buf_new(&s->mem);
-    const bool ok = read_source_file(s, folder, name, &text) &&
-                    setup_write_file(s, folder, name, buf_bytes(&text), mode);
+    char path[FOLDER_PATH_MAX];
 
-    buf_free(&text);
-    return ok;
+    return setup_copy_file(s, source_folder(s, folder, path), folder, name);
 }
 
 /* ---- checks ---- */
@@ -112,16 +108,13 @@ static bool inspect_settings(struct setup *s, struct bytes conf)
 
 static bool check_host_is_not_in_source(struct setup *s, const struct setup_host *host)
 {
-    struct buf list = buf_new(&s->mem), item = buf_new(&s->mem);
+    struct buf list = buf_new(s->mem), item = buf_new(s->mem);
 
     buf_putf(&list, ",%s,%c", s->source.servers, 0);
     buf_put_u8(&item, ',');
     setup_put_endpoint(&item, host, SETUP_CLIENT_PORT);
     buf_putf(&item, ",%c", 0);
-    const bool is_listed = strcasestr((const char *)list.at, (const char *)item.at) != NULL;
-    buf_free(&list);
-    buf_free(&item);
-    return !is_listed ||
+    return strcasestr((const char *)list.at, (const char *)item.at) == NULL ||
            config_error_set(&s->why, "%s is a server of the source; a standby needs other hosts",
                             host->address);
 }
@@ -139,38 +132,32 @@ static bool inspect_servers(struct setup *s, struct bytes profile)
 
 bool setup_inspect_source(struct setup *s)
 {
-    struct buf conf = buf_new(&s->mem), profile = buf_new(&s->mem), scrape = buf_new(&s->mem);
-    const bool ok = find_source(s) && read_source_file(s, "shared", "sennit.conf", &conf) &&
-                    inspect_settings(s, buf_bytes(&conf)) &&
-                    read_source_file(s, "admin", "profile", &profile) &&
-                    inspect_servers(s, buf_bytes(&profile));
+    struct bytes conf, profile, scrape;
 
-    s->source.has_old_prometheus = ok &&
-                                   read_source_file(s, "prometheus", "prometheus.yml", &scrape) &&
-                                   setup_text_has_line(buf_bytes(&scrape),
-                                                       "- files: [sennit-targets.yml]");
+    if (!find_source(s) || !read_source_file(s, "shared", "sennit.conf", &conf) ||
+        !inspect_settings(s, conf) || !read_source_file(s, "admin", "profile", &profile) ||
+        !inspect_servers(s, profile))
+        return false;
+    s->source.has_old_prometheus = read_source_file(s, "prometheus", "prometheus.yml", &scrape) &&
+                                   setup_text_has_line(scrape, "- files: [sennit-targets.yml]");
     snprintf(s->standby_name, sizeof s->standby_name, "standby-%.56s",
              s->kubernetes_namespace != NULL ? s->kubernetes_namespace : s->hosts[0].name);
-    buf_free(&conf);
-    buf_free(&profile);
-    buf_free(&scrape);
-    return ok;
+    return true;
 }
 
 bool setup_load_standby_name(struct setup *s)
 {
-    struct buf text = buf_new(&s->mem);
+    struct bytes text;
 
     if (!setup_file_exists("authority", NAME_FILE))
         return s->standby_of == NULL ||
                config_error_set(&s->why, "the first run was without --standby-of; choose a new "
                                          "--dir for the standby");
-    const bool ok = setup_read_file(s, "authority", NAME_FILE, &text);
-    setup_find_setting(buf_bytes(&text), "name", s->standby_name, sizeof s->standby_name);
-    buf_free(&text);
-    return ok && (s->standby_of == NULL ||
-                  config_error_set(&s->why, "the standby exists already; omit --standby-of to add "
-                                            "hosts or to renew certificates"));
+    if (!setup_read_file(s, "authority", NAME_FILE, &text)) return false;
+    setup_find_setting(text, "name", s->standby_name, sizeof s->standby_name);
+    return s->standby_of == NULL ||
+           config_error_set(&s->why, "the standby exists already; omit --standby-of to add "
+                                     "hosts or to renew certificates");
 }
 
 /* ---- inherited settings ---- */
@@ -214,12 +201,11 @@ static bool inherit_line(struct setup *s, const char *folder, struct bytes line,
 static bool inherit_lines(struct setup *s, const char *folder, const char *name, const char *from,
                           const char *to, struct buf *out)
 {
-    struct buf text = buf_new(&s->mem);
+    struct bytes text, line;
     bool ok = read_source_file(s, folder, name, &text);
 
-    for (struct bytes rest = buf_bytes(&text), line; ok && text_next_line(&rest, &line);)
+    while (ok && text_next_line(&text, &line))
         ok = inherit_line(s, folder, line, from, to, out);
-    buf_free(&text);
     return ok;
 }
 
@@ -259,45 +245,41 @@ static bool copy_authority_file(struct setup *s, const char *folder, const char 
 bool setup_inherit_authority(struct setup *s)
 {
     char path[FOLDER_PATH_MAX];
-    struct buf text = buf_new(&s->mem);
+    struct buf text = buf_new(s->mem);
 
     /* The first call names the source's directory in the error if the key has been moved away. */
     if (!copy_source_file(s, "authority", "ca.key") ||
         !setup_for_each_entry(s, source_folder(s, "authority", path), copy_authority_file, NULL))
         return false;
     buf_putf(&text, "name = %s\n", s->standby_name);
-    return setup_write_and_free(s, "authority", NAME_FILE, &text, MODE_PRIVATE);
+    return setup_write_file(s, "authority", NAME_FILE, buf_bytes(&text), MODE_PRIVATE);
 }
 
 static bool create_mirror_user(struct setup *s)
 {
     char password[SECRET_DIGITS + 1];
-    struct buf command = buf_new(&s->mem);
+    struct buf command = buf_new(s->mem);
 
     if (!setup_write_random_secret(s, "shared", PASSWORD_FILE, password)) return false;
     buf_putf(&command, "ACL SETUSER %s reset on ", s->standby_name);
     meta_users_put_hash_rule(&command, '#', bytes_of_str(password));
     buf_putf(&command, " %s\n", MIRROR_RULES);
-    return setup_write_and_free(s, ".", SETUP_MIRROR_USER_FILE, &command, MODE_PRIVATE);
+    return setup_write_file(s, ".", SETUP_MIRROR_USER_FILE, buf_bytes(&command), MODE_PRIVATE);
 }
 
 /* The source's users.acl may have old passwords and deleted users. So the standby starts with only
  * the administrator, and gets the other users from the mirror. */
 bool setup_create_standby_users(struct setup *s)
 {
-    struct buf text = buf_new(&s->mem), acl = buf_new(&s->mem);
-    bool ok = read_source_file(s, "admin", "password", &text);
-    struct bytes rest = buf_bytes(&text), password = {0};
+    struct buf acl = buf_new(s->mem);
+    struct bytes text, password;
 
-    ok = ok && ((text_next_line(&rest, &password) && password.len > 0) ||
-                config_error_set(&s->why, "%.600s/admin/password is empty", s->standby_of));
-    if (ok) {
-        buf_putf(&acl, "# The mirror copies the source's users.\nuser default off\nuser admin on ");
-        meta_users_put_hash_rule(&acl, '#', password);
-        buf_putf(&acl, " ~* &* +@all\n");
-    }
-    ok = ok && setup_write_file(s, "shared", "users.acl", buf_bytes(&acl), MODE_PRIVATE);
-    buf_free(&text);
-    buf_free(&acl);
-    return ok && create_mirror_user(s);
+    if (!read_source_file(s, "admin", "password", &text)) return false;
+    if (!text_next_line(&text, &password) || password.len == 0)
+        return config_error_set(&s->why, "%.600s/admin/password is empty", s->standby_of);
+    buf_putf(&acl, "# The mirror copies the source's users.\nuser default off\nuser admin on ");
+    meta_users_put_hash_rule(&acl, '#', password);
+    buf_putf(&acl, " ~* &* +@all\n");
+    return setup_write_file(s, "shared", "users.acl", buf_bytes(&acl), MODE_PRIVATE) &&
+           create_mirror_user(s);
 }

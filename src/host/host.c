@@ -4,7 +4,6 @@
  * values that only the host knows. */
 #include "host/host.h"
 
-#include <errno.h>
 #include <fcntl.h>
 #include <limits.h>
 #include <stdio.h>
@@ -403,7 +402,7 @@ static void describe_extra_ports(const struct config *c, struct server_config *o
     out->sentinel_master_name = bytes_of_str(c->sentinel_master_name);
 }
 
-static int run_server(struct host *h, const char *version)
+static int run_server(struct host *h)
 {
     const struct config *c = h->config;
     char client[CONFIG_ENDPOINT_TEXT_MAX], peer[CONFIG_ENDPOINT_TEXT_MAX];
@@ -422,7 +421,7 @@ static int run_server(struct host *h, const char *version)
         .initial_users = {h->secrets->users.record, h->secrets->users.len},
         .secret = secret_bytes(&h->secrets->cluster.first),
         .secret_second = secret_bytes(&h->secrets->cluster.second),
-        .version = version,
+        .version = SENNIT_VERSION,
         .config_file = bytes_of_str(c->config_file),
         .process_id = (uint32_t)getpid(),
         .client_port = c->client.port,
@@ -455,17 +454,15 @@ static int run_server(struct host *h, const char *version)
     return serve_until_exit(h, server_new(&sc, loop_now(h->loop), clock_wall()));
 }
 
-static int run_with_event_loop(struct host *h, const char *version)
+static int run_with_event_loop(struct host *h)
 {
     char why[LOOP_ERROR_MAX];
     const struct loop_config lc = {
         .settings = h->config,
-        .admin_socket = h->dir.admin_socket,
+        .dir = &h->dir,
         .clients_max = h->clients_max,
         .log = &h->log,
-        .wal_dir = h->dir.wal,
         .engine = h->engine,
-        .rollback_dir = h->dir.rollback,
         .audit = h->audit,
         .tls = h->tls,
         .members = h->members,
@@ -473,10 +470,10 @@ static int run_with_event_loop(struct host *h, const char *version)
 
     h->loop = loop_new(&lc, why);
     if (h->loop == NULL) return log_startup_error(h, 1, why);
-    return run_server(h, version);
+    return run_server(h);
 }
 
-static int run_with_engine(struct host *h, const char *version)
+static int run_with_engine(struct host *h)
 {
     const struct store_dir_config config = {
         .dir = &h->dir,
@@ -494,11 +491,11 @@ static int run_with_engine(struct host *h, const char *version)
         log_linef(&h->log, LOG_WARNING,
                   "disk usage will not be reported: cannot start a thread: %s",
                   strerror(usage_error));
-    return run_with_event_loop(h, version);
+    return run_with_event_loop(h);
 }
 
 /* Opens the optional files, and then runs the server. host_run() closes what was opened. */
-static int run_with_files(struct host *h, const char *version)
+static int run_with_files(struct host *h)
 {
     const struct config *c = h->config;
     char why[AUDIT_ERROR_MAX];
@@ -512,7 +509,7 @@ static int run_with_files(struct host *h, const char *version)
         h->audit = audit_file_open(c->audit_file, &h->log, why);
         if (h->audit == NULL) return log_startup_error(h, 1, why);
     }
-    return run_with_engine(h, version);
+    return run_with_engine(h);
 }
 
 /* Logs an error about the data directory, with the line or variable that names the
@@ -528,8 +525,7 @@ static int log_data_dir_error(const struct host *h, const struct data_dir_error 
 }
 
 int host_run(const struct config *config, const struct config_secrets *secrets,
-             struct tls_credentials *tls, const struct config_problems *warnings,
-             const char *version)
+             struct tls_credentials *tls, const struct config_problems *warnings)
 {
     struct host h = {
         .config = config,
@@ -540,8 +536,8 @@ int host_run(const struct config *config, const struct config_secrets *secrets,
     };
     struct data_dir_error why;
 
-    log_linef(&h.log, LOG_INFO, "sennit %s, process %ld, data in %s", version, (long)getpid(),
-              config->data);
+    log_linef(&h.log, LOG_INFO, "sennit %s, process %ld, data in %s", SENNIT_VERSION,
+              (long)getpid(), config->data);
     for (unsigned i = 0; i < warnings->n_listed; i++)
         log_line(&h.log, LOG_WARNING, warnings->listed[i].text);
     log_memory_limit(&h);
@@ -552,7 +548,7 @@ int host_run(const struct config *config, const struct config_secrets *secrets,
         log_linef(&h.log, LOG_WARNING,
                   "created a new data directory, %s: this server starts without data", h.dir.path);
     h.rewrite = config_rewrite_new(config, &h.log);
-    const int code = run_with_files(&h, version);
+    const int code = run_with_files(&h);
     if (h.engine != NULL) kv_rocksdb_close(h.engine);
     if (h.audit != NULL) audit_file_close(h.audit);
     members_file_close(h.members);

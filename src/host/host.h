@@ -12,5 +12,4 @@
  * return. `tls` is NULL without TLS. `warnings` are those of loading the configuration, and are
  * logged. */
 int host_run(const struct config *config, const struct config_secrets *secrets,
-             struct tls_credentials *tls, const struct config_problems *warnings,
-             const char *version);
+             struct tls_credentials *tls, const struct config_problems *warnings);

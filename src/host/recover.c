@@ -3,7 +3,6 @@
 #include "host/recover.h"
 
 #include <errno.h>
-#include <fcntl.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -134,12 +133,12 @@ static bool remove_wal_files(struct data_dir *d)
 }
 
 static int run_core_until_exit(struct recover_host *host, const struct data_dir *d,
-                               bool should_apply, const char *version)
+                               bool should_apply)
 {
     struct mem mem = memory_new_allocator(0);
     const struct server_config config = {
         .recover = should_apply ? RECOVER_APPLY : RECOVER_INSPECT,
-        .version = version,
+        .version = SENNIT_VERSION,
         .seed = entropy_u64(),
         .boot_id = entropy_boot_id(),
         .limits = server_limits_default(),
@@ -156,7 +155,7 @@ static int run_core_until_exit(struct recover_host *host, const struct data_dir 
     return host->exit_code;
 }
 
-int recover_run(const char *data_path, bool should_apply, const char *version)
+int recover_run(const char *data_path, bool should_apply)
 {
     struct data_dir_error why;
     struct data_dir dir;
@@ -174,7 +173,7 @@ int recover_run(const char *data_path, bool should_apply, const char *version)
     } else {
         host.rollback_dir = dir.rollback;
         wal_dir_init(&host.wal, dir.wal);
-        host.exit_code = run_core_until_exit(&host, &dir, should_apply, version);
+        host.exit_code = run_core_until_exit(&host, &dir, should_apply);
         wal_dir_free(&host.wal);
         kv_rocksdb_close(host.engine);
         if (host.exit_code == 0 && should_apply && !remove_wal_files(&dir)) host.exit_code = 1;

@@ -9,4 +9,4 @@
 /* Turns the data directory at `data_path` into a cluster of one server if `should_apply` is set.
  * Otherwise only prints what the directory holds. Prints errors to stderr and returns the exit
  * code. */
-int recover_run(const char *data_path, bool should_apply, const char *version);
+int recover_run(const char *data_path, bool should_apply);

@@ -2,7 +2,6 @@
 /* Reloads the passwords and the cluster secrets. See secret_files.h. */
 #include "host/secret_files.h"
 
-#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/stat.h>

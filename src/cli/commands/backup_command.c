@@ -1,6 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Implements the help text and the options of `sennit backup`. */
-#include <string.h>
 
 #include "backup/archive/archive.h"
 #include "backup/backup.h"

@@ -7,7 +7,6 @@
  * Kubernetes. It sends no secret, and an expired certificate must not make a supervisor
  * restart every server. For the same reason, it ignores the variables of credentials.h and
  * the profile. */
-#include <errno.h>
 #include <openssl/ssl.h>
 #include <stdio.h>
 #include <string.h>

@@ -2,7 +2,6 @@
 /* Parses the options of `sennit recover` and calls recover_run() in host/recover.c, which
  * does the work. */
 #include <stdio.h>
-#include <string.h>
 
 #include "cli/cli.h"
 #include "host/recover.h"
@@ -39,7 +38,7 @@ int command_recover(int n, const char *const *args)
     if (words.n > 0)
         return usage_error("recover: unknown argument '%s'; pass the data directory with --data",
                            words.items[0]);
-    const int code = recover_run(data, yes, SENNIT_VERSION);
+    const int code = recover_run(data, yes);
     if (code == 0 && !yes) puts("this was a dry run; run the command again with --yes to recover");
     return code;
 }

@@ -58,7 +58,7 @@ int command_server(int n, const char *const *args)
     struct tls_credentials *tls = tls_credentials_load(&config, &problems);
     int code = 2;
     if (problems.n_errors == 0)
-        code = host_run(&config, &secrets, tls, &problems, SENNIT_VERSION);
+        code = host_run(&config, &secrets, tls, &problems);
     else
         print_config_problems(&problems);
     tls_credentials_free(tls);

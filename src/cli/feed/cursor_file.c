@@ -63,18 +63,6 @@ void cursor_file_close(struct cursor_file *f)
 
 /* ---- reading ---- */
 
-static bool read_entire_file(const struct cursor_file *f, struct buf *out)
-{
-    while (out->len <= FILE_BYTES_MAX) {
-        buf_reserve(out, 4096);
-        const ssize_t n = read(f->fd, out->at + out->len, out->cap - out->len);
-        if (n == 0) break;
-        if (n < 0 && errno != EINTR) return report_file_error(f, "read", errno);
-        if (n > 0) out->len += (size_t)n;
-    }
-    return true;
-}
-
 /* Rewrites a text as cursor_file_save() would have written it: without a byte order mark
  * or empty lines, with single spaces, and with '\n' after each line. */
 static void normalize_whitespace(struct bytes text, struct buf *out)
@@ -152,7 +140,8 @@ bool cursor_file_load(const struct cursor_file *f, struct feed_reader *r)
     struct stream_name_parts current;
 
     buf_putf(&name, "%s", r->streams[0]->name);
-    bool ok = parse_feed_stream_name(buf_bytes(&name), &current) && read_entire_file(f, &raw);
+    bool ok = parse_feed_stream_name(buf_bytes(&name), &current) &&
+              (read_fully(f->fd, &raw, FILE_BYTES_MAX) || report_file_error(f, "read", errno));
     while (r->n_streams > 0)
         feed_reader_remove_stream(r, r->streams[0]);
     normalize_whitespace(buf_bytes(&raw), &text);

@@ -18,8 +18,7 @@ static bool issue_certificate(const struct cert_request *request)
 {
     struct config_error why;
 
-    if (cert_issue(request, &why)) return true;
-    return print_failure("up: %s", why.text);
+    return cert_issue(request, &why) || print_failure("up: %s", why.text);
 }
 
 static bool is_file_missing(const char *path)

@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Queries the servers of `sennit up` until they form a cluster, and creates the example
  * keyspaces. */
-#include <stdio.h>
 #include <string.h>
 
+#include "base/text.h"
 #include "cli/up/up.h"
 #include "host/os/clock.h"
 #include "libclient/cluster_link.h"
@@ -59,34 +59,41 @@ static bool connect_to_server(const struct local_cluster *up, const struct up_se
     return false;
 }
 
+/* Connects `c` to server `s` and sends one command. Returns the reply, or a nil if there is none.
+ * The caller must close `c`. */
+static const struct resp_value *query(const struct local_cluster *up, const struct up_server *s,
+                                      struct resp_client *c, int n, const char *const *args)
+{
+    static const struct resp_value nil = {.kind = VALUE_NULL, .span = 1};
+    const struct resp_value *reply;
+
+    return connect_to_server(up, s, c) && resp_client_call(c, n, args, &reply) ? reply : &nil;
+}
+
 /* Returns whether server `s` is ready, which means that it is connected to all running
  * members. */
 static bool is_server_ready(const struct local_cluster *up, const struct up_server *s)
 {
-    const struct resp_value *reply;
     struct resp_client c;
+    const struct resp_value *reply = query(up, s, &c, COMMAND_WORDS("CLUSTER", "NODES"));
     uint32_t n_connected = 0;
 
-    if (!connect_to_server(up, s, &c)) return false;
-    if (resp_client_call(&c, COMMAND_WORDS("CLUSTER", "NODES"), &reply) &&
-        reply->kind == VALUE_BULK)
-        for (size_t at = 0; at + 10 <= reply->text.len; at++)
-            n_connected += memcmp(reply->text.at + at, " connected", 10) == 0;
+    for (size_t at = 0; reply->kind == VALUE_BULK && at + 10 <= reply->text.len; at++)
+        n_connected += memcmp(reply->text.at + at, " connected", 10) == 0;
     resp_client_close(&c);
-    return n_connected >= up_count_members(up);
+    return n_connected > 0 && n_connected >= up_count_members(up);
 }
 
 /* Returns whether the cluster already has a member with the name of server `s`. */
 static bool is_in_server_list(const struct local_cluster *up, const struct up_server *s)
 {
-    const struct resp_value *reply;
     struct resp_client c;
+    const struct resp_value *rows = query(up, up_first_member(up), &c,
+                                          COMMAND_WORDS("SERVER", "LIST"));
     bool found = false;
 
-    if (!connect_to_server(up, up_first_member(up), &c)) return false;
-    if (resp_client_call(&c, COMMAND_WORDS("SERVER", "LIST"), &reply))
-        for (uint32_t i = 0; !found && i < reply->n; i++)
-            found = row_text_equals(value_array_at(reply, i), "name", s->name);
+    FOR_ELEMENTS (row, rows)
+        found |= row_text_equals(row, "name", s->name);
     resp_client_close(&c);
     return found;
 }
@@ -121,13 +128,9 @@ static bool can_continue_startup(const struct local_cluster *up)
  * why. The caller then need not wait for the timeout. */
 static bool refuses_credentials(const struct local_cluster *up, const struct up_server *s)
 {
-    const struct resp_value *reply;
     struct resp_client c;
-
-    const bool replied = connect_to_server(up, s, &c) &&
-                         resp_client_call(&c, COMMAND_WORDS("CLUSTER", "NODES"), &reply);
-    const bool refused = replied &&
-                         (has_error_code(reply, "NOAUTH") || has_error_code(reply, "NOPERM"));
+    const struct resp_value *reply = query(up, s, &c, COMMAND_WORDS("CLUSTER", "NODES"));
+    const bool refused = has_error_code(reply, "NOAUTH") || has_error_code(reply, "NOPERM");
     if (refused) print_error_reply(reply);
     if (c.is_denied) print_problem("up: %s", c.error);
     resp_client_close(&c);
@@ -179,19 +182,18 @@ int up_wait_port_open(struct local_cluster *up, const struct up_server *s)
 
 static bool has_keyspace(const struct local_cluster *up, const char *name)
 {
-    const struct resp_value *reply;
     struct resp_client c;
+    const bool found =
+        query(up, up_first_member(up), &c, COMMAND_WORDS("KEYSPACE", "INFO", name))->kind ==
+        VALUE_ARRAY;
 
-    if (!connect_to_server(up, up_first_member(up), &c)) return false;
-    const bool found = resp_client_call(&c, COMMAND_WORDS("KEYSPACE", "INFO", name), &reply) &&
-                       reply->kind == VALUE_ARRAY;
     resp_client_close(&c);
     return found;
 }
 
-bool up_create_example_keyspace(const struct local_cluster *up, size_t example_index)
+bool up_create_example_keyspace(const struct local_cluster *up, const struct example_keyspace *k)
 {
-    const char *args[20] = {"KEYSPACE", "CREATE", example_keyspaces[example_index].name};
+    const char *args[20] = {"KEYSPACE", "CREATE", k->name};
     const struct resp_value *reply;
     struct resp_client c;
     char regions[UP_REGIONS_TEXT_MAX];
@@ -199,17 +201,16 @@ bool up_create_example_keyspace(const struct local_cluster *up, size_t example_i
 
     /* `default` always exists. Its regions are set only once, when a cluster with regions is
      * created. */
-    const bool is_default = example_keyspaces[example_index].policy[0] == NULL;
+    const bool is_default = k->policy[0] == NULL;
     if (is_default && (up->n_regions == 0 || up->servers[0].had_data))
-        return has_keyspace(up, example_keyspaces[example_index].name);
+        return has_keyspace(up, k->name);
     if (is_default)
         args[1] = "ALTER";
-    else if (has_keyspace(up, example_keyspaces[example_index].name))
+    else if (has_keyspace(up, k->name))
         return true;
-    for (size_t i = 0; example_keyspaces[example_index].policy[i] != NULL; i++)
-        args[n++] = example_keyspaces[example_index].policy[i];
-    if (up->n_regions > 0)
-        n += up_append_region_options(up, &example_keyspaces[example_index], regions, args + n);
+    for (size_t i = 0; k->policy[i] != NULL; i++)
+        args[n++] = k->policy[i];
+    if (up->n_regions > 0) n += up_append_region_options(up, k, regions, args + n);
     for (int i = 0; i < 10; i++) {
         if (!connect_to_server(up, up_first_member(up), &c)) return false;
         const bool replied = resp_client_call(&c, n, args, &reply);
@@ -226,7 +227,7 @@ bool up_create_example_keyspace(const struct local_cluster *up, size_t example_i
             raise(number);
             return false;
         }
-        if (!is_default && has_keyspace(up, example_keyspaces[example_index].name)) return true;
+        if (!is_default && has_keyspace(up, k->name)) return true;
     }
     return is_default;
 }
@@ -243,20 +244,13 @@ uint32_t up_expected_voters(uint32_t servers)
 static uint32_t configured_replica_count(const struct local_cluster *up, struct bytes keyspace)
 {
     char name[CONFIG_NAME_MAX + 1];
-    const struct resp_value *reply;
     struct resp_client c;
-    uint32_t wanted = up->n_servers;
 
-    snprintf(name, sizeof name, "%.*s", BYTES_ARGS(keyspace));
-    if (!connect_to_server(up, up_first_member(up), &c)) return wanted;
-    if (resp_client_call(&c, COMMAND_WORDS("KEYSPACE", "INFO", name), &reply)) {
-        const struct resp_value *replicas = value_map_get(reply, "replicas");
-        if (replicas != NULL && replicas->kind == VALUE_INTEGER && replicas->integer >= 0 &&
-            replicas->integer < wanted)
-            wanted = (uint32_t)replicas->integer;
-    }
+    copy_to_str(name, sizeof name, keyspace);
+    const int64_t replicas = row_get_integer(
+        query(up, up_first_member(up), &c, COMMAND_WORDS("KEYSPACE", "INFO", name)), "replicas");
     resp_client_close(&c);
-    return wanted;
+    return replicas >= 0 && replicas < up->n_servers ? (uint32_t)replicas : up->n_servers;
 }
 
 static bool is_voter(const struct resp_value *replica)
@@ -289,12 +283,10 @@ static bool shards_have_voters(const struct local_cluster *up, const struct resp
 
 static bool query_is_fully_replicated(const struct local_cluster *up)
 {
-    const struct resp_value *reply;
     struct resp_client c;
+    const bool is_fully_replicated = shards_have_voters(
+        up, query(up, up_first_member(up), &c, COMMAND_WORDS("SHARD", "LIST")));
 
-    if (!connect_to_server(up, up_first_member(up), &c)) return false;
-    const bool is_fully_replicated = resp_client_call(&c, COMMAND_WORDS("SHARD", "LIST"), &reply) &&
-                                     shards_have_voters(up, reply);
     resp_client_close(&c);
     return is_fully_replicated;
 }

@@ -138,7 +138,7 @@ static int run_local_cluster(struct local_cluster *up)
     int rc = start_all_servers(up);
 
     for (size_t i = 0; rc == 0 && i < N_EXAMPLE_KEYSPACES; i++)
-        keyspace_exists[i] = up_create_example_keyspace(up, i);
+        keyspace_exists[i] = up_create_example_keyspace(up, &example_keyspaces[i]);
     if (rc == 0) rc = up_wait_replicated(up, &is_fully_replicated);
     if (rc != 0) {
         up_stop_all(up);

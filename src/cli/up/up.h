@@ -140,7 +140,7 @@ int up_wait_port_open(struct local_cluster *up, const struct up_server *s);
 /* Creates an example keyspace if it is missing, and returns whether the keyspace exists
  * afterwards. Retries temporary errors, because a new cluster may briefly have no
  * leader. */
-bool up_create_example_keyspace(const struct local_cluster *up, size_t example_index);
+bool up_create_example_keyspace(const struct local_cluster *up, const struct example_keyspace *k);
 /* Returns the number of voters to expect with this many servers. Two servers have one
  * voter, because a majority of two voters would need both. */
 uint32_t up_expected_voters(uint32_t servers);

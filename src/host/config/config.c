@@ -422,8 +422,9 @@ bool config_set_value(struct config *c, enum setting_id id, struct config_source
 {
     c->sources[id] = source;
     if (id == SETTING_DATA) c->data_verbatim[0] = 0;
-    return parse_setting_value(
-        c, &(struct located_setting){&settings[id], config_location(c, id).at}, value, why);
+    const struct config_location location = config_location(c, id);
+    return parse_setting_value(c, &(struct located_setting){&settings[id], location.at}, value,
+                               why);
 }
 
 void config_format_value(const struct config *c, enum setting_id id, char *out, size_t out_bytes)

@@ -2,8 +2,6 @@
 /* Edits the text of a config file. See config_edit.h. */
 #include "host/config/config_edit.h"
 
-#include <string.h>
-
 #include "base/hash.h"
 #include "host/config/config_parse.h"
 #include "host/config/text_file.h"

@@ -71,9 +71,6 @@ static bool lock_directory(struct replace_file *f)
 bool replace_file_begin(struct replace_file *f, const char *path, size_t bytes_max,
                         struct buf *content)
 {
-    uint8_t chunk[4096];
-    ssize_t n;
-
     *f = (struct replace_file){.fd = -1, .directory_fd = -1};
     snprintf(f->path, sizeof f->path, "%s", path);
     if (stat(path, &f->before) != 0) return fail_with_errno(f, "read", path);
@@ -81,12 +78,9 @@ bool replace_file_begin(struct replace_file *f, const char *path, size_t bytes_m
     if (realpath(path, f->path) == NULL) return fail_with_errno(f, "read", path);
     if (!lock_directory(f)) return false;
     f->fd = open(f->path, O_RDONLY | O_CLOEXEC | O_NONBLOCK);
-    if (f->fd < 0 || fstat(f->fd, &f->before) != 0) return fail_with_errno(f, "read", f->path);
-    while ((n = read(f->fd, chunk, sizeof chunk)) > 0) {
-        buf_put(content, chunk, (size_t)n);
-        if (content->len > bytes_max) return fail_with_reason(f, "is too large");
-    }
-    return n == 0 || fail_with_errno(f, "read", f->path);
+    if (f->fd < 0 || fstat(f->fd, &f->before) != 0 || !read_fully(f->fd, content, bytes_max))
+        return fail_with_errno(f, "read", f->path);
+    return content->len <= bytes_max || fail_with_reason(f, "is too large");
 }
 
 /* Copies the extended attributes that this process may read and set. */

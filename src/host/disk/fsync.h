@@ -1,12 +1,25 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Writes files, and makes files and directory entries durable. */
+/* Reads and writes whole files, and makes files and directory entries durable. */
 #pragma once
 
 #include <errno.h>
 #include <fcntl.h>
 #include <unistd.h>
 
-#include "base/bytes.h"
+#include "base/buf.h"
+
+/* Appends the rest of the file `fd` to `out`, but stops once `out` has more than `bytes_max` bytes.
+ * Returns false and sets errno on failure. */
+static inline MUST_USE bool read_fully(int fd, struct buf *out, size_t bytes_max)
+{
+    for (ssize_t n = 1; n != 0 && out->len <= bytes_max;) {
+        buf_reserve(out, 4096);
+        n = read(fd, out->at + out->len, out->cap - out->len);
+        if (n < 0 && errno != EINTR) return false;
+        if (n > 0) out->len += (size_t)n;
+    }
+    return true;
+}
 
 /* Writes all of `bytes` to `fd`. Returns false and sets errno on failure. */
 static inline MUST_USE bool write_fully(int fd, struct bytes bytes)

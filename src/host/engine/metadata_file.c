@@ -6,7 +6,6 @@
 #include <fcntl.h>
 #include <libgen.h>
 #include <stdio.h>
-#include <sys/stat.h>
 #include <unistd.h>
 
 #include "base/buf.h"
@@ -51,13 +50,10 @@ static bool read_file(const char *path, struct bytes root, struct buf *content,
                       struct cursor *records)
 {
     const int fd = open(path, O_RDONLY | O_CLOEXEC);
-    struct stat file;
     struct bytes saved_root;
 
     if (fd < 0) return false;
-    const bool is_complete = fstat(fd, &file) == 0 && file.st_size > (off_t)sizeof(uint64_t) &&
-                             read(fd, buf_extend(content, (size_t)file.st_size),
-                                  (size_t)file.st_size) == file.st_size;
+    const bool is_complete = read_fully(fd, content, SIZE_MAX) && content->len > sizeof(uint64_t);
     close(fd);
     if (!is_complete) return false;
     const struct bytes body = {content->at, content->len - sizeof(uint64_t)};

@@ -18,7 +18,6 @@
  * as free for that decision, because reclaiming a few MB of scattered keys from a large store can
  * take hours. Only 1/FLOOR_DIVISOR of the free reserve must really be free. */
 #include <fcntl.h>
-#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/stat.h>

@@ -397,7 +397,7 @@ bool io_proxy_may_sleep(struct io_proxy *p)
 
 void io_proxy_set_credentials(struct io_proxy *p, struct tls_credentials *credentials)
 {
-    SSL_CTX *context = tls_credentials_context(credentials, TLS_ACCEPT_CLIENT);
+    SSL_CTX *context = credentials->contexts[TLS_ACCEPT_CLIENT];
 
     for (uint32_t i = 0; i < p->n_threads && p->has_handshakes; i++) {
         check(SSL_CTX_up_ref(context) == 1);

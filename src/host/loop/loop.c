@@ -736,8 +736,8 @@ struct loop *loop_new(const struct loop_config *config, char why[LOOP_ERROR_MAX]
     }
     loop->log = config->log;
     loop->clients_max = config->clients_max;
-    loop->admin.path = config->admin_socket;
-    loop->rollback_dir = config->rollback_dir;
+    loop->admin.path = config->dir->admin_socket;
+    loop->rollback_dir = config->dir->rollback;
     loop->start_ns = clock_monotonic_ns();
     loop->fds_reserved = loop_fds_reserved(config->settings);
     loop->io_fd = -1;
@@ -746,7 +746,7 @@ struct loop *loop_new(const struct loop_config *config, char why[LOOP_ERROR_MAX]
     loop->members = config->members;
     loop->reload = reload_new(config->settings, config->log, wake_event_loop, loop);
     for (size_t i = 0; i < N_WAL_THREADS; i++)
-        wal_dir_init(&loop->wal_dirs[i], config->wal_dir);
+        wal_dir_init(&loop->wal_dirs[i], config->dir->wal);
     signal(SIGPIPE, SIG_IGN);
     init_uv_handles(loop);
     net_init(&loop->net, &core_events, &loop->uv, loop->epoll_fd);

@@ -28,7 +28,6 @@
 #include "host/config/config.h"
 #include "host/config/reload.h"
 #include "host/disk/data_dir.h"
-#include "host/disk/job_thread.h"
 #include "host/disk/members_file.h"
 #include "host/engine/kv_rocksdb.h"
 #include "host/os/audit_file.h"
@@ -43,12 +42,10 @@ enum {
 
 struct loop_config {
     const struct config *settings; /* Supplies the addresses to listen on. */
-    const char *admin_socket;      /* Path of the admin socket. */
+    const struct data_dir *dir;
     uint32_t clients_max;
     const struct log *log;
-    const char *wal_dir;
     struct kv_rocksdb *engine;
-    const char *rollback_dir;
     struct audit_file *audit;     /* Reopened on SIGHUP. NULL without an audit log. */
     struct tls_credentials *tls;  /* NULL if TLS is off. */
     struct members_file *members; /* NULL without --members-file. */

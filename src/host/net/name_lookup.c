@@ -3,7 +3,6 @@
 #include "host/net/name_lookup.h"
 
 #include <pthread.h>
-#include <signal.h>
 #include <stdatomic.h>
 #include <stdbool.h>
 #include <stdio.h>

@@ -344,7 +344,7 @@ void tls_handshake_on_timeout(struct host_conn *c)
 static bool start_tls_session(struct tls_handshake *h)
 {
     struct host_conn *c = h->conn;
-    SSL_CTX *context = tls_credentials_context(c->net->tls.credentials, h->role);
+    SSL_CTX *context = c->net->tls.credentials->contexts[h->role];
     struct pollfd socket = {.fd = c->fd, .events = POLLRDHUP};
     struct endpoint to;
 

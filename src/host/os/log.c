@@ -5,7 +5,6 @@
 #include <errno.h>
 #include <stdarg.h>
 #include <stdio.h>
-#include <string.h>
 #include <time.h>
 #include <unistd.h>
 
@@ -30,28 +29,16 @@ size_t log_format_time(char text[LOG_TIME_MAX], struct wall_time at)
     return len + (size_t)snprintf(text + len, LOG_TIME_MAX - len, ".%03dZ", (int)(at.ms % 1000));
 }
 
-/* Formats a log line, with a newline but no terminating zero, and returns its length. */
-static size_t log_format_line(char line[LOG_LINE_MAX], struct wall_time at,
-                              enum server_log_level level, const char *text)
-{
-    size_t len = log_format_time(line, at);
-    const int level_len = snprintf(line + len, LOG_LINE_MAX - len, " %-5s ", log_level_name(level));
-
-    check(level_len > 0);
-    len += (size_t)level_len;
-
-    struct bytes rest = bytes_of_str(text);
-    len += utf8_escape(&rest, line + len, LOG_LINE_MAX - 1 - len);
-    line[len++] = '\n';
-    return len;
-}
-
 void log_line(const struct log *log, enum server_log_level level, const char *text)
 {
+    struct bytes rest = bytes_of_str(text);
     char line[LOG_LINE_MAX];
 
     if (level < log->level) return;
-    const size_t len = log_format_line(line, clock_wall(), level, text);
+    size_t len = log_format_time(line, clock_wall());
+    len += (size_t)snprintf(line + len, sizeof line - len, " %-5s ", log_level_name(level));
+    len += utf8_escape(&rest, line + len, sizeof line - 1 - len);
+    line[len++] = '\n';
     /* Write errors are ignored, because there is nowhere to report them. */
     while (write(log->fd, line, len) < 0 && errno == EINTR)
         continue;

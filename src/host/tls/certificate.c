@@ -103,7 +103,7 @@ static int64_t asn1_to_unix_time(const ASN1_TIME *time, int64_t otherwise)
     return ASN1_TIME_to_tm(time, &parts) == 1 ? (int64_t)timegm(&parts) : otherwise;
 }
 
-int64_t certificate_valid_from(const X509 *c)
+static int64_t certificate_valid_from(const X509 *c)
 {
     return asn1_to_unix_time(X509_get0_notBefore(c), INT64_MAX);
 }

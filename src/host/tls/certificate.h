@@ -43,8 +43,7 @@ struct certificate_text certificate_alternative_names(const X509 *c);
 /* Formats a Unix time as "2030-01-02 03:04:05 UTC". */
 struct certificate_text certificate_format_time(int64_t unix_s);
 
-/* Return the Unix times at which the certificate becomes valid and expires. */
-int64_t certificate_valid_from(const X509 *c);
+/* Returns the Unix time at which the certificate expires. */
 int64_t certificate_expiry(const X509 *c);
 /* Lowers `times` to the times of certificate `c`. */
 void expiry_times_add(struct expiry_times *times, const X509 *c);

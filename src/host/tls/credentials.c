@@ -164,11 +164,6 @@ struct tls_credentials *tls_credentials_load(const struct config *c,
     return out;
 }
 
-SSL_CTX *tls_credentials_context(struct tls_credentials *credentials, enum tls_role role)
-{
-    return credentials->contexts[role];
-}
-
 /* Writes the INFO value of a set whose name, without the set's prefix, is `name`. */
 static bool get_set_info_field(const struct tls_set_info *set, const char *name, char *out,
                                size_t out_bytes)

@@ -32,6 +32,7 @@ struct tls_set_info {
 };
 
 struct tls_credentials {
+    /* Valid until the next reload. SSL_new() takes its own reference, and so does each I/O thread. */
     SSL_CTX *contexts[TLS_ROLES];
     /* A hash of the certificates and settings. Equal credentials have equal digests. */
     uint8_t digest[SHA256_DIGEST_LENGTH];
@@ -46,9 +47,6 @@ struct tls_credentials {
  * thread. */
 struct tls_credentials *tls_credentials_load(const struct config *c,
                                              struct config_problems *problems);
-/* Returns the OpenSSL context for a new connection. The result is valid until the next reload.
- * SSL_new() takes its own reference, and so does each I/O thread. */
-SSL_CTX *tls_credentials_context(struct tls_credentials *credentials, enum tls_role role);
 /* Writes the INFO value `name`, such as tls_certificate_serial. Returns false if there is
  * no such value, or if `c` is NULL. The values tls_tool_cacert, tls_tool_cert and tls_tool_key name
  * the settings whose files work as a tool's --cacert, --cert and --key. */

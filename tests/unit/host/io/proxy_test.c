@@ -134,13 +134,6 @@ void tls_report_failure(struct loop *loop, struct conn_id id, enum conn_kind kin
     fail();
 }
 
-SSL_CTX *tls_credentials_context(struct tls_credentials *credentials, enum tls_role role)
-{
-    (void)credentials, (void)role;
-    fail();
-    return NULL;
-}
-
 /* ---- the core's events ---- */
 
 static struct test_conn *expect_open_conn(struct server *s, struct conn_id id)

@@ -3,7 +3,7 @@
  * none. The caller writes the file under a temporary name on the same file system. */
 #pragma once
 
-#include "host/disk/fsync.h"
+#include "host/os/file_io.h"
 
 /* A path, relative to a directory as in openat(). */
 struct path_at {

@@ -16,7 +16,7 @@
 #include "host/os/entropy.h"
 
 #include "base/file_error.h"
-#include "host/disk/fsync.h"
+#include "host/os/file_io.h"
 
 enum { LOCK_WAIT_MS = 5000, LOCK_RETRY_MS = 10 };
 

@@ -14,8 +14,8 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-#include "host/disk/fsync.h"
 #include "host/os/allocation.h"
+#include "host/os/file_io.h"
 
 bool data_dir_error_set(struct data_dir_error *why, int exit_code, const char *format, ...)
 {

@@ -13,9 +13,9 @@
 #include <unistd.h>
 
 #include "host/config/text_file.h"
-#include "host/disk/fsync.h"
 #include "host/os/allocation.h"
 #include "host/os/clock.h"
+#include "host/os/file_io.h"
 
 enum {
     LIST_MAX = CONFIG_PATH_MAX + 1,

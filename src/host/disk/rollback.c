@@ -12,8 +12,8 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-#include "host/disk/fsync.h"
 #include "host/os/allocation.h"
+#include "host/os/file_io.h"
 #include "host/os/memory.h"
 #include "server/server.h"
 

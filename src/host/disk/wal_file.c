@@ -16,8 +16,8 @@
 #include <time.h>
 #include <unistd.h>
 
-#include "host/disk/fsync.h"
 #include "host/os/allocation.h"
+#include "host/os/file_io.h"
 
 #define ZFS_MAGIC 0x2fc12fc1
 #define BCACHEFS_MAGIC 0xca451a4e

@@ -10,8 +10,8 @@
 
 #include "base/buf.h"
 #include "base/hash.h"
-#include "host/disk/fsync.h"
 #include "host/engine/kv_rocksdb.h"
+#include "host/os/file_io.h"
 #include "host/os/memory.h"
 #include "meta/meta.h"
 #include "store/disk/record.h"

@@ -205,6 +205,21 @@ DATA_SETS = (
     JSON.MSET <{t}# $ 1> -> +OK
     BATCH JSON.MSET <{t}# $ 1> >> JSON.MGET <{t}#> $ -> *{n} $3 [1]"""),
 
+    # The key `far` belongs to the keyspace `default`, so each case is a cross-shard transaction.
+    DataSet("cross-keys", "BATCH MSET <{tag}# #>", "BATCH MGET <{tag}#>", "", """
+    MGET <{tag}#> far -> *{n_more} $8 {first}
+    EXISTS far <{tag}#> -> :{n}
+    MULTI; EACH GET {tag}#; GET far; EXEC -> *{n_more} $8 {first}
+    MSET far 1 <{tag}# 1> -> +OK
+    DEL far <{tag}#> -> :{n}""", modes=("raft",)),
+
+    DataSet("cross-set", "BATCH SADD {k} <#>", "DUMP {k}", "", """
+    SUNION {k} far -> *{n}
+    ZUNION 2 {k} far -> *{n}
+    SUNIONSTORE far {k} -> :{n}
+    SORT {k} STORE far -> :{n}
+    RENAME {k} far -> +OK""", modes=("raft",)),
+
     DataSet("keyspace", "EACH SET {space}:# #", "EACH GET {space}:#", "EACH DEL {space}:#", """
     KEYS * -> *{n}
     SCAN 0 -> *2

@@ -35,7 +35,7 @@ struct context {
 };
 
 struct coroutine {
-    struct mem *mem, *temporary;
+    struct mem *mem, *temporary, *callers_temporary;
     void *stack;
     struct context own, caller;
     void (*run)(void *arg); /* NULL once the function has returned. */
@@ -145,14 +145,13 @@ static void yield_when_spent(void *c)
 
 bool coroutine_resume(struct coroutine *c, uint64_t work_max)
 {
-    struct mem *const shared_temporary = c->mem->temporary;
-
     check(c->run != NULL && mem_temporary(c->mem)->on_work_spent == NULL);
+    c->callers_temporary = c->mem->temporary;
     c->mem->temporary = c->temporary;
     coroutine_limit_caller(c->mem, work_max < INT64_MAX ? (int64_t)work_max : INT64_MAX,
                            yield_when_spent, c);
     switch_context(&c->caller, &c->own);
-    c->mem->temporary = shared_temporary;
+    c->mem->temporary = c->callers_temporary;
     return c->run == NULL;
 }
 
@@ -183,6 +182,11 @@ bool coroutine_end_step(struct mem *mem)
 {
     coroutine_on_work_spent(mem_temporary(mem));
     return running_coroutine(mem) != NULL;
+}
+
+void coroutine_set_suspendable(struct coroutine *c, bool is_suspendable)
+{
+    c->mem->temporary = is_suspendable ? c->temporary : c->callers_temporary;
 }
 
 void coroutine_lift_limit(struct coroutine *c)

@@ -35,6 +35,9 @@ void coroutine_reset(struct coroutine *c);
 
 /* Suspends the function until the next coroutine_resume(). */
 void coroutine_yield(struct coroutine *c);
+/* While `is_suspendable` is false, the function runs as if its caller had called it directly: it is
+ * not suspended, it uses the caller's temporary allocator, and it may resume other coroutines. */
+void coroutine_set_suspendable(struct coroutine *c, bool is_suspendable);
 /* Lets the function continue to its end, regardless of the work that it charges. */
 void coroutine_lift_limit(struct coroutine *c);
 

@@ -6,6 +6,7 @@
 #include "route/cross_slot.h"
 #include "route/request/authorize.h"
 #include "route/request/cutover.h"
+#include "route/request/task_compute.h"
 #include "route/request/throttle.h"
 
 /* A mirror applies each cut as one transaction, so `--cross-shard no` does not bind an import. */
@@ -223,38 +224,21 @@ static void submit_single_shard_exec(struct server *s, struct client *c)
     request_submit(s, r);
 }
 
-/* Records a cross-shard request once in each of its keyspaces, for KEYSPACE PREVIEW. */
-static void record_cross_shard_usage(struct server *s, const struct txn_plan *p)
-{
-    uint32_t last = 0;
-    bool spans_keyspaces = false;
-
-    if (p->imports || p->n_parts < 2) return;
-    const uint32_t first = meta_shard(&s->meta, p->parts[0].group)->keyspace;
-    for (uint32_t i = 1; i < p->n_parts; i++)
-        spans_keyspaces |= meta_shard(&s->meta, p->parts[i].group)->keyspace != first;
-    for (uint32_t i = 0; i < p->n_parts; i++) {
-        const struct usage_scope scope = {.table = &s->keyspace_stats.usage,
-                                          .group = p->parts[i].group};
-        const uint32_t keyspace = meta_shard(&s->meta, scope.group)->keyspace;
-
-        if (keyspace != last)
-            usage_record(&scope, p->is_exec ? COMMAND_EXEC : p->current_command->id,
-                         spans_keyspaces ? USAGE_OTHER_KEYSPACE : USAGE_SEVERAL_SHARDS);
-        last = keyspace;
-    }
-}
-
 /* Builds the plan and starts the transaction, or replies with an error. Takes ownership of `p`. */
 static void start_cross_shard(struct server *s, struct client *c, struct txn_plan *p,
                               bool is_allowed)
 {
-    const enum error_code error = is_allowed ? txn_plan_build(p, &c->client_ctx) : ERROR_CROSSSLOT;
+    enum error_code error = is_allowed ? ERROR_NONE : ERROR_CROSSSLOT;
     char text[ERROR_FORMAT_MAX];
 
+    /* The coordinator builds a large plan in steps. */
+    p->is_stale = task_input_is_large(s, txn_plan_input_bytes(p));
+    if (is_allowed && !p->is_stale) {
+        txn_plan_divide(p);
+        error = txn_plan_finish(p, &c->client_ctx);
+    }
     if (p->is_exec) multi_reset(c);
     if (error == ERROR_NONE) {
-        record_cross_shard_usage(s, p);
         txn_coordinate(s, &c->client_ctx, p);
         return;
     }

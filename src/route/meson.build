@@ -37,6 +37,7 @@ core_sources += files(
     'fanout/slot_set.c',
     'request/source_positions.c',
     'request/task.c',
+    'request/task_compute.c',
     'request/throttle.c',
     'backpressure/throttle_peers.c',
     'request/value_wait.c',

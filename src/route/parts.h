@@ -106,6 +106,7 @@ struct tasks {
     /* Earliest time at which a task that called task_schedule_wakeup() must be stepped again, or
      * 0. */
     struct instant wake_at;
+    uint32_t n_suspended_steps; /* In this event loop iteration (request/task_compute.h). */
 };
 
 /* The blocking commands of this server's clients. */

@@ -28,12 +28,12 @@
 #pragma once
 
 #include "base/coroutine.h"
+#include "shard/replica/replica_budget.h"
 #include "shard/shard.h"
 
-/* The work that a command is charged for one unit of replica_budget.h, for looking up a key, for
- * reading a page of a collection, and for an effect. */
+/* The work that a command is charged for looking up a key, for reading a page of a collection, and
+ * for an effect. */
 enum {
-    WORK_PER_UNIT = 32,
     WORK_KEY = WORK_PER_UNIT / 2,
     WORK_PLAIN_PAGE = WORK_PER_UNIT / 4,
     WORK_PLAIN_EFFECT = WORK_PER_UNIT,

@@ -2,6 +2,7 @@
 /* A temporary store for running commands outside any shard. See scratch_store.h. */
 #include "store/scratch_store.h"
 
+#include "base/coroutine.h"
 #include "store/disk/kv_memory.h"
 #include "store/store.h"
 
@@ -40,9 +41,14 @@ uint64_t scratch_store_effect_count(const struct scratch_store *w)
 
 /* ---- the callbacks of struct view ---- */
 
+/* Returns the store, and charges for one access to it (base/coroutine.h). */
 static struct store *store_from_ctx(void *ctx)
 {
-    return ((struct scratch_store *)ctx)->store;
+    enum { WORK_ACCESS = 16 };
+    const struct scratch_store *w = ctx;
+
+    coroutine_charge(w->mem, WORK_ACCESS);
+    return w->store;
 }
 
 static bool on_view_find(void *ctx, struct bytes key, struct item *out)
@@ -56,6 +62,7 @@ static void on_view_emit(void *ctx, const struct effect *e)
 
     w->n_effects++;
     store_stage(w->store, (struct log_index){1}, e);
+    coroutine_charge(w->mem, 32 + (e->field.len > 0 ? e->field.len + e->value.len : 0) / 2);
 }
 
 static bool on_view_next_key(void *ctx, struct key_walk *walk, struct bytes *key, struct item *out)

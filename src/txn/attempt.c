@@ -4,8 +4,10 @@
 
 #include <stdlib.h>
 
+#include "base/in_steps.h"
 #include "base/mutation.h"
 #include "route/outage.h"
+#include "route/request/task_compute.h"
 #include "txn/move.h"
 
 enum { OUT_OF_ORDER_WAIT_MS = 30 };
@@ -26,15 +28,15 @@ static uint64_t lock_wait_ms(const struct server *s, const struct txn_coordinato
     return server_timeout_ns(s, OUT_OF_ORDER_WAIT_MS, 2) / NS_PER_MS;
 }
 
-static void encode_watches(struct request *r, const struct txn_coordinator *x, uint32_t i)
+static void encode_watches(struct buf *out, const struct txn_coordinator *x, uint32_t i)
 {
     const struct plan_part *part = &x->plan->parts[i];
 
-    buf_put(&r->body, part->watches.at, part->watches.len);
+    buf_put_in_steps(out, buf_bytes(&part->watches));
     /* FORWARD_EXEC is the second read of a read-only transaction, which checks that no
      * key has changed. Watch each key with the log index of its last change, as the first
      * read (FORWARD_TXN_READ) returned it. */
-    if (r->kind == FORWARD_EXEC) {
+    if (x->round->kind == FORWARD_EXEC) {
         struct cursor keys = cursor_of(buf_bytes(&part->keys));
         struct forward f = {.n_watches = part->n_keys, .watches = keys};
         struct cursor changes = cursor_of(buf_bytes(&x->round->participants[i].reply));
@@ -45,10 +47,11 @@ static void encode_watches(struct request *r, const struct txn_coordinator *x, u
             const bool there = get_u64(&changes, &w.last_change.v);
             /* on_first_read_done() has checked that the reply has a log index for every key. */
             check(there);
-            forward_put_watch(&r->body, &w);
+            forward_put_watch(out, &w);
+            coroutine_charge(out->mem, 2);
         }
     }
-    if (r->kind == FORWARD_TXN_READ) buf_put(&r->body, part->keys.at, part->keys.len);
+    if (x->round->kind == FORWARD_TXN_READ) buf_put_in_steps(out, buf_bytes(&part->keys));
 }
 
 int64_t attempt_latest_eval_time_ms(const struct txn_coordinator *x)
@@ -78,7 +81,7 @@ static void encode_participants(struct buf *out, const struct txn_coordinator *x
     if (n > TXN_LEVEL_3_GROUPS) qsort(out->at, n, sizeof(uint32_t), compare_group_ids);
 }
 
-static void encode_prepare_header(struct server *s, struct request *r,
+static void encode_prepare_header(struct server *s, struct buf *out,
                                   const struct txn_coordinator *x, uint32_t i)
 {
     uint8_t number[sizeof(uint64_t)];
@@ -101,9 +104,26 @@ static void encode_prepare_header(struct server *s, struct request *r,
         .origins = buf_bytes(&x->plan->parts[i].origins),
         .reservation = {number, reservation != 0 ? sizeof number : 0},
     };
-    prepare_header_encode(&r->body, &head);
+    prepare_header_encode(out, &head);
     buf_free(&groups);
     buf_free(&expects);
+}
+
+struct body_source {
+    struct txn_coordinator *x;
+    uint32_t part;
+};
+
+static void encode_body(void *source)
+{
+    struct txn_coordinator *x = ((struct body_source *)source)->x;
+    const uint32_t i = ((struct body_source *)source)->part;
+    const struct bytes commands = buf_bytes(&x->plan->parts[i].commands);
+
+    buf_reserve(&x->body, USUAL_HEADER_BYTES + commands.len);
+    encode_watches(&x->body, x, i);
+    if (x->round->kind == FORWARD_PREPARE) encode_prepare_header(x->plan->server, &x->body, x, i);
+    buf_put_in_steps(&x->body, commands);
 }
 
 void attempt_send_request(struct server *s, struct txn_coordinator *x, uint32_t i)
@@ -125,11 +145,9 @@ void attempt_send_request(struct server *s, struct txn_coordinator *x, uint32_t 
     };
 
     check(!x->plan->is_stale);
+    (void)task_compute(&x->task, encode_body, &(struct body_source){x, i});
     struct request *r = request_new(s, part->group, &f);
-    buf_reserve(&r->body, USUAL_HEADER_BYTES + part->commands.len);
-    encode_watches(r, x, i);
-    if (prepares) encode_prepare_header(s, r, x, i);
-    buf_put(&r->body, part->commands.at, part->commands.len);
+    request_append(s, r, &x->body);
     c->participants[i].reply.len = 0;
     r->database = part->database;
     r->routed_meta_version = x->plan->meta_version;

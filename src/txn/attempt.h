@@ -13,6 +13,7 @@ struct txn_coordinator {
     struct task task;
     struct txn_plan *plan;
     struct txn_round *round; /* The current attempt; NULL between attempts. */
+    struct buf body;         /* The watched keys and commands of the request that is being built. */
     /* The reservations of the current attempt, or NULL. */
     struct reserver *reserver;
     bool must_reserve;  /* The next attempt starts by reserving the keys. */

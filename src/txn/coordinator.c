@@ -8,6 +8,7 @@
 #include "route/outage.h"
 #include "route/request/request_wait.h"
 #include "route/request/source_positions.h"
+#include "route/request/task_compute.h"
 #include "shard/keyspace_error.h"
 #include "shard/replica/backup_hold.h"
 #include "txn/attempt.h"
@@ -62,7 +63,7 @@ const char *txn_error_text(const struct txn_plan *p, enum error_code o, char out
                                  out);
 }
 
-/* Ends the transaction with the error `o` from txn_plan_build(). Returns true, like
+/* Ends the transaction with the error `o` from build_plan(). Returns true, like
  * task_fail(). */
 static bool fail_with_plan_error(struct txn_coordinator *x, enum error_code o)
 {
@@ -74,18 +75,29 @@ static bool fail_with_plan_error(struct txn_coordinator *x, enum error_code o)
     return true;
 }
 
+static void divide_plan(void *plan)
+{
+    txn_plan_divide(plan);
+}
+
+/* Makes the plan again, and returns the reason why the transaction cannot run. The plan remains
+ * stale if the keyspaces change meanwhile. */
+static enum error_code build_plan(struct txn_coordinator *x)
+{
+    x->restarts_deadline |= task_compute(&x->task, divide_plan, x->plan);
+    if (x->task.reply->client_ctx == NULL) return ERROR_TXNABORT;
+    return x->plan->is_stale ? ERROR_NONE : txn_plan_finish(x->plan, x->task.reply->client_ctx);
+}
+
 /* Aborts the attempt and makes the plan again with the newly learned replies. Returns
  * true if the transaction has failed. */
 static bool replan(struct server *s, struct txn_coordinator *x)
 {
-    const struct client_ctx *client_ctx = x->task.reply->client_ctx;
-
     attempt_end(s, x, TXN_ABORT);
     x->last_error = ERROR_TXNABORT;
     task_schedule_wakeup(s, s->now);
     x->plan->lists_claims |= x->must_reserve;
-    const enum error_code o = client_ctx == NULL ? ERROR_TXNABORT
-                                                 : txn_plan_build(x->plan, client_ctx);
+    const enum error_code o = build_plan(x);
     return o != ERROR_NONE && fail_with_plan_error(x, o);
 }
 
@@ -122,22 +134,23 @@ static void send_published_messages(struct server *s, const struct txn_coordinat
 }
 
 /* Records in the plan the actual replies that the shards have not checked against the expected
- * replies. Returns true if the plan must be rebuilt. */
-static bool learn_unchecked_replies(struct txn_coordinator *x)
+ * replies. The plan becomes stale if a reply differs. */
+static void learn_unchecked_replies(void *coordinator)
 {
+    const struct txn_coordinator *x = coordinator;
     const struct txn_round *c = x->round;
-    bool has_changed = false;
 
     for (uint32_t i = 0; i < c->n; i++)
         if (c->kind != FORWARD_PREPARE || !participant_voted_yes(&c->participants[i]))
-            has_changed |= txn_plan_learn_replies(x->plan, i, shard_replies(x, i));
-    return has_changed;
+            (void)txn_plan_learn_replies(x->plan, i, shard_replies(x, i));
 }
 
 /* Builds the client's reply. If a shard's reply is malformed, the transaction still commits,
  * because every shard has agreed, and the client gets UNCERTAIN. */
-static void join_replies(struct server *s, struct txn_coordinator *x)
+static void join_replies(void *coordinator)
 {
+    struct txn_coordinator *x = coordinator;
+    struct server *s = x->plan->server;
     const uint32_t n = x->round->n;
     struct bytes *replies = mem_alloc(s->mem, n * sizeof *replies);
 
@@ -156,11 +169,11 @@ static bool commit_and_reply(struct server *s, struct txn_coordinator *x)
         attempt_end(s, x, TXN_ABORT);
         return task_fail(&x->task, ERROR_REQUEST_DONE);
     }
-    if (learn_unchecked_replies(x)) {
+    (void)task_compute(&x->task, learn_unchecked_replies, x);
+    if (x->plan->is_stale) {
         attempt_count_fetch(x);
         return replan(s, x);
     }
-    join_replies(s, x);
     record_client_positions(x);
     if (x->task.reply->client_ctx != NULL && !x->task.is_rerouted)
         x->task.reply->client_ctx->database = x->plan->database;
@@ -169,6 +182,7 @@ static bool commit_and_reply(struct server *s, struct txn_coordinator *x)
     s->stats.transactions += c->kind == FORWARD_PREPARE;
     for (uint32_t i = 0; c->kind == FORWARD_PREPARE && i < c->n; i++)
         txn_send_decision(s, c->participants[i].group, &c->id, TXN_COMMIT, c->commit_ms);
+    (void)task_compute(&x->task, join_replies, x);
     attempt_end(s, x, TXN_COMMIT);
     return true;
 }
@@ -260,8 +274,10 @@ static bool on_keys_locked(struct server *s, struct txn_coordinator *x, struct g
     return false;
 }
 
-static void learn_differing_replies(struct txn_coordinator *x)
+static void learn_differing_replies(void *coordinator)
 {
+    const struct txn_coordinator *x = coordinator;
+
     for (uint32_t i = 0; i < x->round->n; i++) {
         const struct buf *reply = &x->round->participants[i].reply;
         if (reply->len > 0 && reply->at[0] == TXN_VOTE_REPLY_DIFFERS)
@@ -307,7 +323,7 @@ static bool on_refusal(struct server *s, struct txn_coordinator *x,
         else
             attempt_on_conflict(x);
         x->mismatched_group = refuser->group;
-        learn_differing_replies(x);
+        (void)task_compute(&x->task, learn_differing_replies, x);
         return replan(s, x);
     }
     if (votes && reply.at[0] == TXN_VOTE_TOO_LARGE)
@@ -370,7 +386,7 @@ static bool replan_after_first_shard(struct txn_coordinator *x)
     const uint64_t prepared = hash64(buf_bytes(&p->parts[first].commands));
     if (!txn_plan_learn_replies(p, first, shard_replies(x, first))) return true;
     if (client_ctx == NULL || p->meta_version < p->server->meta.version_keyspaces) return false;
-    if (txn_plan_build(p, client_ctx) != ERROR_NONE || p->n_parts != c->n) return false;
+    if (build_plan(x) != ERROR_NONE || p->is_stale || p->n_parts != c->n) return false;
     for (uint32_t i = 0; i < p->n_parts; i++)
         if (p->parts[i].group.v != c->participants[i].group.v) return false;
     return hash64(buf_bytes(&p->parts[first].commands)) == prepared;
@@ -414,8 +430,9 @@ static bool continue_reserving(struct server *s, struct txn_coordinator *x)
             return abort_and_retry(s, x, ERROR_NOLEADER);
         case RESERVE_REPLAN: break;
         }
-        const enum error_code o = txn_plan_build(x->plan, x->task.reply->client_ctx);
+        const enum error_code o = build_plan(x);
         if (o != ERROR_NONE) return fail_with_plan_error(x, o);
+        if (x->plan->is_stale) return abort_and_retry(s, x, ERROR_NOLEADER);
     }
 }
 
@@ -495,8 +512,9 @@ static bool start_attempt(struct server *s, struct txn_coordinator *x)
     if (p->is_stale || p->meta_version < s->meta.version_keyspaces ||
         (x->must_reserve && !p->lists_claims)) {
         p->lists_claims |= x->must_reserve;
-        const enum error_code o = txn_plan_build(p, t->reply->client_ctx);
+        const enum error_code o = build_plan(x);
         if (o != ERROR_NONE) return fail_with_plan_error(x, o);
+        if (p->is_stale) x->next_attempt_at.ns = s->now.ns + 1;
     }
     if (s->now.ns < x->next_attempt_at.ns) task_schedule_wakeup(s, x->next_attempt_at);
     if (s->now.ns < x->next_attempt_at.ns || has_earlier_requests(t->reply)) return false;
@@ -546,6 +564,7 @@ static void transaction_end(struct server *s, struct task *t)
 
     attempt_end(s, x, TXN_IN_DOUBT);
     if (x->contended_group != NULL) x->contended_group->route->n_blocked_txns--;
+    buf_free(&x->body);
     txn_plan_free(x->plan);
 }
 
@@ -562,6 +581,8 @@ static void transaction_init(struct server *s, struct txn_coordinator *x, struct
     const bool follows = plan->has_unknown_reply ? plan->supports_reservations : plan->writes;
 
     x->plan = plan;
+    x->body = buf_new(s->mem);
+    task_note_input(s, &x->task, txn_plan_input_bytes(plan));
     for (uint32_t i = 0; follows && i < plan->n_parts; i++)
         if (server_group_state_ensure(s, plan->parts[i].group)->route->n_blocked_txns > 0)
             attempt_on_conflict(x);

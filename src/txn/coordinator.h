@@ -40,7 +40,7 @@ bool txn_cross_shard_is_allowed(const struct server *s);
 void txn_coordinate(struct server *s, struct client_ctx *c, struct txn_plan *plan);
 /* Runs a rerouted request whose keys are now in several shards (route/request/reroute.h). */
 start_transaction_fn txn_coordinate_rerouted;
-/* Writes the text of the error `o` from txn_plan_build() to `out`, and returns `out`. */
+/* Writes the text of the error `o` from txn_plan_divide() to `out`, and returns `out`. */
 const char *txn_error_text(const struct txn_plan *p, enum error_code o, char out[ERROR_FORMAT_MAX]);
 /* Resolves the in-doubt transactions of a shard that this server leads, and removes
  * finished ones (in_doubt.c). Call this periodically. */

@@ -4,10 +4,12 @@
 #include "txn/plan.h"
 
 #include "base/hash.h"
+#include "base/in_steps.h"
 #include "base/text.h"
 #include "data/keys/database.h"
 #include "data/mirror_effects.h"
 #include "data/rdb/txdump.h"
+#include "data/usage/usage.h"
 #include "route/request/authorize.h"
 #include "route/request/request.h"
 #include "route/route.h"
@@ -15,6 +17,11 @@
 #include "txn/move.h"
 #include "txn/pop.h"
 #include "txn/streams.h"
+
+/* The work of planning one key (base/coroutine.h), and of skipping or decoding one item. */
+enum { WORK_PLANNED_KEY = 12, WORK_ITEM = 2 };
+/* request_find_shard() cannot be suspended, so it checks only commands up to this length. */
+enum { SHORT_COMMAND_ARGS = 1024 };
 
 struct expected_reply {            /* A reply that the plan expects from a shard. */
     uint32_t client_command_index; /* The index of the client command that depends on the reply. */
@@ -116,7 +123,7 @@ static void reset_plan(struct txn_plan *p)
     hmap_free(&p->by_group);
     p->n_parts = 0;
     p->is_stale = p->uses_selective_fetch = p->writes = p->has_lock_command = p->has_script =
-        p->publishes = p->has_unknown_reply = false;
+        p->publishes = p->has_unknown_reply = p->needs_caller = false;
 }
 
 void txn_plan_free(struct txn_plan *p)
@@ -143,9 +150,10 @@ struct plan_part *txn_plan_find_part(const struct txn_plan *p, struct group_id g
 void txn_plan_claim_key(struct txn_plan *p, struct bytes key, bool writes)
 {
     const struct meta *m = &p->server->meta;
-    const struct meta_shard *shard = p->lists_claims ? meta_shard_for_key(m, p->database, key)
-                                                     : NULL;
 
+    if (!p->lists_claims) return;
+    coroutine_charge(p->server->mem, WORK_ITEM);
+    const struct meta_shard *shard = meta_shard_for_key(m, p->database, key);
     if (shard == NULL || !meta_shard_has_capability(m, shard, CAPABILITY_TRANSACTIONS)) return;
     const struct plan_claim claim = {shard->group, txn_claim_for_key(key, writes)};
     buf_put(&p->claims, &claim, sizeof claim);
@@ -183,6 +191,7 @@ void txn_plan_claim_all_keys(struct txn_plan *p, const struct parsed_command *ca
  * if necessary. Returns NULL if the plan has failed. */
 static struct plan_part *get_or_add_part(struct txn_plan *p, struct bytes key)
 {
+    coroutine_charge(p->server->mem, WORK_PLANNED_KEY);
     const struct meta_shard *shard = meta_shard_for_key(&p->server->meta, p->database, key);
 
     /* No shard is found for the key if this server has not received the cluster metadata
@@ -221,7 +230,12 @@ static void add_command_to_part(struct txn_plan *p, struct plan_part *part, cons
     uint32_t at = 0;
 
     if (part == NULL) return;
-    forward_put_command(&part->commands, args, n_args);
+    buf_put_varint(&part->commands, n_args);
+    for (uint32_t i = 0; i < n_args; i++) {
+        coroutine_charge(p->server->mem, 1);
+        buf_put_varint(&part->commands, args[i].len);
+        buf_put_in_steps(&part->commands, args[i]);
+    }
     part->n_commands++;
     buf_put_blob(&part->origins,
                  bytes_of_str(c != p->current_command ? p->current_command->name : ""));
@@ -241,6 +255,7 @@ static void add_command_to_part(struct txn_plan *p, struct plan_part *part, cons
     p->has_lock_command |= (c->flags & CF_LOCK) != 0 && c->id != COMMAND_FENCE;
     while (!p->writes && (at = command_next_key(c, at, args, n_args)) != 0) {
         const struct forward_watch key = {.key = args[at]};
+        coroutine_charge(p->server->mem, WORK_ITEM);
         forward_put_watch(&part->keys, &key);
         part->n_keys++;
     }
@@ -463,18 +478,41 @@ static bool has_command_with_effect(struct txn_plan *p)
     return p->has_effect;
 }
 
+/* Returns ERROR_NONE if one shard serves the command, and ERROR_CROSSSLOT if several do. */
+static enum error_code check_one_shard(struct txn_plan *p, const struct parsed_command *call)
+{
+    struct group_state *gs;
+    const struct meta_keyspace *keyspace;
+    enum error_code error = ERROR_NONE;
+    uint32_t group = 0;
+
+    if (call->n_args <= SHORT_COMMAND_ARGS)
+        return request_find_shard(p->server, p->database, call->command, call->args, call->n_args,
+                                  &gs, &keyspace, &error)
+                   ? ERROR_NONE
+                   : error;
+    for (uint32_t at = 0; (at = command_next_key(call->command, at, call->args, call->n_args));) {
+        coroutine_charge(p->server->mem, WORK_ITEM);
+        const struct meta_shard *shard = meta_shard_for_key(&p->server->meta, p->database,
+                                                            call->args[at]);
+        if (call->args[at].len > KEY_MAX) return ERROR_KEY_LONG;
+        if (shard == NULL) return ERROR_NOLEADER;
+        if (group != 0 && group != shard->group.v) return ERROR_CROSSSLOT;
+        group = shard->group.v;
+    }
+    return ERROR_NONE;
+}
+
 static void plan_command(struct txn_plan *p, const struct parsed_command *call)
 {
     const struct command *c = call->command;
-    struct group_state *gs;
-    const struct meta_keyspace *keyspace;
-    enum error_code o;
+    const enum error_code o = c->id == COMMAND_SELECT ? ERROR_NONE : check_one_shard(p, call);
 
     p->current_command = c;
+    p->needs_caller |= command_needs_caller_permissions(c);
     if (c->id == COMMAND_SELECT) {
         run_planner(p, JOIN_PLANNER_REPLY, plan_select, call);
-    } else if (request_find_shard(p->server, p->database, c, call->args, call->n_args, &gs,
-                                  &keyspace, &o)) {
+    } else if (o == ERROR_NONE) {
         record_join_method(p, JOIN_ONE, 1);
         txn_plan_add_command(p, call->args, call->n_args);
     } else if (o != ERROR_CROSSSLOT || !txn_plan_can_split(c)) {
@@ -509,12 +547,34 @@ enum error_code txn_plan_add_watch(struct txn_plan *p, const struct forward_watc
     return ERROR_NONE;
 }
 
-/* Checks the plan's limits, and sets the log position that each shard must have reached for this
- * client. That is normally client_required_position(). A shard with watched keys gets
+/* Records a cross-shard request once in each of its keyspaces, for KEYSPACE PREVIEW. */
+static void record_usage(const struct txn_plan *p)
+{
+    struct server *s = p->server;
+    uint32_t last = 0;
+    bool spans_keyspaces = false;
+
+    if (p->imports || p->n_parts < 2) return;
+    const uint32_t first = meta_shard(&s->meta, p->parts[0].group)->keyspace;
+    for (uint32_t i = 1; i < p->n_parts; i++)
+        spans_keyspaces |= meta_shard(&s->meta, p->parts[i].group)->keyspace != first;
+    for (uint32_t i = 0; i < p->n_parts; i++) {
+        const struct usage_scope scope = {.table = &s->keyspace_stats.usage,
+                                          .group = p->parts[i].group};
+        const uint32_t keyspace = meta_shard(&s->meta, scope.group)->keyspace;
+
+        if (keyspace != last)
+            usage_record(&scope, p->is_exec ? COMMAND_EXEC : p->current_command->id,
+                         spans_keyspaces ? USAGE_OTHER_KEYSPACE : USAGE_SEVERAL_SHARDS);
+        last = keyspace;
+    }
+}
+
+/* Each shard must normally have reached client_required_position(). A shard with watched keys gets
  * client_seen_position() instead, which covers everything that the client has seen.
  * client_required_position() would miss this case, because EXEC has already cleared the client's
  * watches. */
-static enum error_code finalize_plan(struct txn_plan *p, const struct client_ctx *c)
+enum error_code txn_plan_finish(struct txn_plan *p, const struct client_ctx *c)
 {
     const struct meta *m = &p->server->meta;
     uint64_t expected = 0;
@@ -538,10 +598,16 @@ static enum error_code finalize_plan(struct txn_plan *p, const struct client_ctx
     /* A moved value needs three times its size in memory: two requests and one reply contain it. */
     if (expected > REPLY_UNCHECKED_BYTES && !mem_has_space(p->server->mem, 3 * expected))
         return ERROR_COMMAND_MEMORY;
+    if (p->needs_caller) {
+        const struct bytes caller = caller_encode_permissions(p->server, c);
+        buf_put(&p->caller, caller.at, caller.len);
+    }
+    if (!p->has_recorded_usage) record_usage(p);
+    p->has_recorded_usage = true;
     return ERROR_NONE;
 }
 
-enum error_code txn_plan_build(struct txn_plan *p, const struct client_ctx *c)
+void txn_plan_divide(struct txn_plan *p)
 {
     struct forward f = {.watches = cursor_of(buf_bytes(&p->watches)),
                         .commands = cursor_of(buf_bytes(&p->commands))};
@@ -551,6 +617,7 @@ enum error_code txn_plan_build(struct txn_plan *p, const struct client_ctx *c)
     p->next_learned = 0;
     p->expected = buf_new(p->server->mem);
     reset_plan(p);
+    p->meta_version = p->server->meta.version;
     for (uint32_t i = 0; p->failure == ERROR_NONE && i < p->n_watches; i++) {
         struct forward_watch w;
         forward_next_watch(&f, &w);
@@ -562,20 +629,15 @@ enum error_code txn_plan_build(struct txn_plan *p, const struct client_ctx *c)
          p->command_index++) {
         const struct parsed_command call = command_decode_next(&f.commands, &scratch);
         plan_command(p, &call);
-        if (p->caller.len == 0 && command_needs_caller_permissions(call.command)) {
-            const struct bytes caller = caller_encode_permissions(p->server, c);
-            buf_put(&p->caller, caller.at, caller.len);
-        }
     }
     buf_free(&scratch);
     expected_free(&p->learned);
-    p->meta_version = p->server->meta.version;
+    p->is_stale = p->meta_version < p->server->meta.version_keyspaces;
     /* Include `uses_selective_fetch` in the hash, because the replies that are stored for
      * deduplication are valid only for a plan with the same setting. */
     const uint64_t how = (uint64_t)p->uses_selective_fetch << 8 | (uint64_t)p->resp << 1 |
                          p->is_exec;
     p->hash = p->request_id.len == 0 ? 0 : hash64_seed(buf_bytes(&p->commands), how);
-    return finalize_plan(p, c);
 }
 
 /* ---- replies that the plan depends on ---- */
@@ -585,7 +647,9 @@ void txn_plan_encode_expected(const struct txn_plan *p, uint32_t part, struct bu
     for (uint32_t nth = p->parts[part].first_expected; nth != 0;) {
         const struct expected_reply *e = expected_at(&p->expected, nth - 1);
         buf_put_u32(out, e->part_command_index);
-        buf_put_blob(out, buf_bytes(&e->reply));
+        buf_put_varint(out, e->reply.len);
+        buf_put_in_steps(out, buf_bytes(&e->reply));
+        coroutine_charge(out->mem, WORK_ITEM);
         nth = e->next;
     }
 }
@@ -600,13 +664,14 @@ bool txn_plan_learn_replies(struct txn_plan *p, uint32_t part, struct bytes repl
     for (uint32_t nth = p->parts[part].first_expected; nth != 0;) {
         struct expected_reply *e = expected_at(&p->expected, nth - 1);
         nth = e->next;
+        coroutine_charge(p->server->mem, WORK_ITEM);
         while (next <= e->part_command_index && reply_read_any(&in, &found))
             next++;
         if (next != e->part_command_index + 1 || bytes_equal(found, buf_bytes(&e->reply))) continue;
         if (e->required != ERROR_NONE && found.at[0] == '-') p->failure = e->required;
         has_changed = p->is_stale = true;
         e->reply.len = 0;
-        buf_put(&e->reply, found.at, found.len);
+        buf_put_in_steps(&e->reply, found);
     }
     return has_changed;
 }
@@ -626,10 +691,12 @@ static bool join_key_replies(enum join_method how, const struct bytes *replies, 
     for (uint32_t i = 0; i < n; i++) {
         struct cursor in = cursor_of(replies[i]);
         int64_t count = 1;
+        coroutine_charge(out->out->mem, WORK_ITEM);
         if (how == JOIN_SUM && !reply_read_int(replies[i], &count)) return false;
         if (how == JOIN_LIST && (!reply_read_header(&in, '*', &count) || count != 1)) return false;
         sum += count;
-        if (how == JOIN_ONE || how == JOIN_LIST) buf_put(out->out, in.at, cursor_remaining(&in));
+        if (how == JOIN_ONE || how == JOIN_LIST)
+            buf_put_in_steps(out->out, (struct bytes){in.at, cursor_remaining(&in)});
     }
     if (how == JOIN_SUM) reply_int(out, sum);
     if (how == JOIN_OK) reply_ok(out);
@@ -645,13 +712,15 @@ static bool join_command_replies(const struct txn_plan *p, const struct parsed_c
     bool ok = true;
 
     if (!get_u8(joins, &how) || !get_u32(joins, &n)) return false;
-    struct bytes *replies = mem_alloc_zeroed(p->server->mem, n * sizeof *replies);
-    for (uint32_t i = 0; ok && i < n; i++)
+    struct bytes *replies = mem_alloc(p->server->mem, n * sizeof *replies);
+    for (uint32_t i = 0; ok && i < n; i++) {
+        coroutine_charge(p->server->mem, WORK_ITEM);
         ok = get_u32(joins, &part) && reply_read_any(&parts[part], &replies[i]);
+    }
     if (ok && how == JOIN_PLANNER_REPLY) {
         ok = get_blob(joins, &client_reply);
         if (client_reply.len == 0 && n > 0) client_reply = replies[n - 1];
-        buf_put(out->out, client_reply.at, client_reply.len);
+        buf_put_in_steps(out->out, client_reply);
     } else if (ok && how == JOIN_COMPUTED) {
         ok = get_blob(joins, &client_reply);
         if (ok) compute_reply(p, call, client_reply, replies, n, out);

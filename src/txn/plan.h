@@ -4,7 +4,8 @@
  *
  *      struct txn_plan *p = txn_plan_new(s, client, exec);
  *      ... append the client's commands and watches to p->commands and p->watches
- *      enum error_code error = txn_plan_build(p, client);
+ *      txn_plan_divide(p);
+ *      enum error_code error = txn_plan_finish(p, client);
  *      txn_coordinate(s, client, p);                             see coordinator.h
  *
  * Commands such as MGET, MSET and DEL are split key by key, and the shards' replies are
@@ -93,14 +94,15 @@ struct txn_plan {
      * none. */
     struct wall_time first_expiry;
 
-    /* txn_plan_learn_replies() has changed an expected reply since txn_plan_build() last ran. The
-     * commands then do not match the expected replies, and must not be prepared. */
+    /* The parts must not be prepared until txn_plan_divide() has run again, for example because
+     * txn_plan_learn_replies() has changed an expected reply. */
     bool is_stale;
-    bool lists_claims; /* Makes txn_plan_build() fill `claims`. */
+    bool lists_claims; /* Makes txn_plan_divide() fill `claims`. */
     /* Some command of the client writes or publishes. Valid only if `knows_effects` is set. */
     bool has_effect, knows_effects;
+    bool has_recorded_usage;
 
-    /* ---- computed by txn_plan_build() ---- */
+    /* ---- computed by txn_plan_divide() ---- */
     /* The reason why the transaction cannot run, or ERROR_NONE. */
     enum error_code failure;
     /* If the plan failed with ERROR_TXN_MODE, the shard whose mode does not support
@@ -114,7 +116,7 @@ struct txn_plan {
     /* The transaction has a LOCK command. That is refused, because an aborted attempt
      * cannot undo changes to the leader's lock timers. */
     bool has_lock_command;
-    bool has_script, publishes;
+    bool has_script, publishes, needs_caller;
     /* The plan needs a reply that has not been fetched yet, so some entry of `parts` has
      * `has_unknown_reply` set. The next attempt only fetches the replies of those shards and
      * prepares nothing. */
@@ -134,7 +136,7 @@ struct txn_plan {
      * (plan.c). The plan has derived other commands from these replies, or requires them
      * to be OK (txn_plan_add_required()). */
     struct buf expected;
-    /* Used only while txn_plan_build() runs: `expected` from the previous build, the index of its
+    /* Used only while txn_plan_divide() runs: `expected` from the previous build, the index of its
      * next entry for txn_plan_add_read(), and the index of the client command being planned. */
     struct buf learned;
     uint32_t next_learned, command_index;
@@ -150,8 +152,17 @@ struct txn_plan *txn_plan_new(struct server *s, const struct client_ctx *c, bool
 /* Frees a plan. */
 void txn_plan_free(struct txn_plan *p);
 /* Divides the client's commands among the shards, using the replies that txn_plan_learn_replies()
- * has recorded so far. Returns ERROR_NONE, or the reason why the transaction cannot run. */
-MUST_USE enum error_code txn_plan_build(struct txn_plan *p, const struct client_ctx *c);
+ * has recorded so far. Like the functions that learn and join replies, this function can be
+ * suspended (task_compute.h). The plan is stale if the keyspaces have changed meanwhile. */
+void txn_plan_divide(struct txn_plan *p);
+/* Checks the limits of a divided plan that is not stale, and adds the client's log positions and
+ * permissions. Returns ERROR_NONE, or the reason why the transaction cannot run. */
+MUST_USE enum error_code txn_plan_finish(struct txn_plan *p, const struct client_ctx *c);
+/* Returns the size of the client's commands and watched keys. */
+static inline size_t txn_plan_input_bytes(const struct txn_plan *p)
+{
+    return p->commands.len + p->watches.len;
+}
 /* Adds one watched key to the plan's entry for its shard, without making the plan
  * again. */
 MUST_USE enum error_code txn_plan_add_watch(struct txn_plan *p, const struct forward_watch *watch);
@@ -163,7 +174,7 @@ struct plan_part *txn_plan_find_part(const struct txn_plan *p, struct group_id g
  * of shard_request.expected_replies. */
 void txn_plan_encode_expected(const struct txn_plan *p, uint32_t part, struct buf *out);
 /* Records the actual replies of the shard p->parts[part], given concatenated. Returns
- * true if any differs from the expected reply; the caller must then call txn_plan_build()
+ * true if any differs from the expected reply; the caller must then call txn_plan_divide()
  * again. */
 bool txn_plan_learn_replies(struct txn_plan *p, uint32_t part, struct bytes replies);
 /* Builds the client's reply. replies[i] has the concatenated replies of the shard

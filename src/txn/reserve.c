@@ -5,6 +5,7 @@
 #include <stdlib.h>
 
 #include "route/request/request_wait.h"
+#include "route/request/task_compute.h"
 #include "route/route.h"
 #include "txn/coordinator.h"
 
@@ -159,6 +160,7 @@ static void on_reserve_reply(struct server *s, struct request *request,
     if (o == ERROR_NONE) buf_put(&t->reply, reply->bytes.at, reply->bytes.len);
     r->n_in_flight--;
     if (r->task != NULL) {
+        task_note_input(s, r->task, t->reply.len);
         if (r->n_in_flight == 0) task_wake(s, r->task);
         return;
     }

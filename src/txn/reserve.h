@@ -23,7 +23,7 @@ enum reserve_result {
     /* Replies are outstanding. Call reserver_step() again when the task next runs. */
     RESERVE_PENDING = 1,
     RESERVE_DONE,
-    RESERVE_REPLAN,      /* Call txn_plan_build(), and then call reserver_step() again. */
+    RESERVE_REPLAN,      /* Call txn_plan_divide(), and then call reserver_step() again. */
     RESERVE_KEYS_LOCKED, /* Other transactions held a key for too long. */
     RESERVE_BACKUP_HOLD, /* A backup has paused new transactions in a shard. */
     RESERVE_FAILED,      /* A shard has no leader, or has returned an error. */

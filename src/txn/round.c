@@ -4,7 +4,7 @@
 
 #include "base/minmax.h"
 #include "route/request/request_wait.h"
-#include "route/request/task.h"
+#include "route/request/task_compute.h"
 
 static size_t round_size(const struct txn_round *c)
 {
@@ -103,6 +103,7 @@ void round_on_reply(struct server *s, struct request *r, const struct forward_re
     }
     c->n_in_flight--;
     if (!c->is_detached) {
+        task_note_input(s, c->task, participant->reply.len);
         task_wake(s, c->task);
         return;
     }

@@ -33,6 +33,52 @@ def test_requests_with_many_keys(cluster, name, options, tag):  # noqa: F811
     cluster.wait_equal_digests(name)
 
 
+@pytest.mark.slow
+def test_the_coordinator_of_a_transaction_computes_in_steps(cluster):  # noqa: F811
+    assert cluster[0].ask("KEYSPACE", "CREATE", "c", "MODE", "raft") == "OK"
+    cluster.wait_ready()
+    leaders = cluster.wait_leader("c"), cluster.wait_leader("default")
+    coordinator = next(server for server in cluster if server not in leaders)
+    near, far = ({b"%d" % i for i in range(first, first + N)} for first in (0, N // 2))
+    keys = [f"{prefix}key{i}" for i in range(N // 2) for prefix in ("", "c:")]
+    with coordinator.conn(timeout=120) as c:
+        assert c("SADD", "set", *near) == c("SADD", "c:set", *far) == N
+        assert set(in_steps([coordinator], lambda: c("SUNION", "set", "c:set"))) == near | far
+        assert in_steps([coordinator], lambda: c("SINTERSTORE", "both", "set", "c:set")) == N // 2
+        assert set(c("SMEMBERS", "both")) == near & far
+        assert in_steps([coordinator], lambda: c("MSET", *(w for k in keys for w in (k, k)))) == "OK"
+        assert in_steps([coordinator], lambda: c("MGET", *keys)) == [k.encode() for k in keys]
+    for name in "c", "default":
+        cluster.wait_equal_digests(name)
+
+
+def test_a_suspended_transaction_survives_a_disconnect_and_a_shutdown(make_cluster):
+    server, = made = make_cluster(1)
+    assert server.ask("KEYSPACE", "CREATE", "s", "MODE", "raft", "SHARDS", 2) == "OK"
+    made.wait_ready()
+    keys = [f"s:{i}" for i in range(5 * N)]
+    for value, end in enumerate([lambda c: c.close(), lambda c: server.terminate()]):
+        with server.conn() as c:
+            before = counters([server], "requests_split")
+            c.sock.sendall(encode("MSET", *pairs(keys, value)))
+            wait_until(lambda: counters([server], "requests_split") > before, every_s=0)
+            assert not end(c)
+    made.restart(server)
+    with server.conn(timeout=120) as c:
+        values = wait_until(lambda: isinstance(reply := c("MGET", *keys), list) and reply, 60)
+    assert len(set(values)) == 1
+
+
+def test_a_blocking_pop_of_many_elements_runs_in_steps(make_cluster):
+    server = make_cluster(1)[0]
+    members = [b"%06d" % i for i in range(5 * N)]
+    with server.conn(timeout=120) as c:
+        assert c("ZADD", "z", *(word for member in members for word in (0, member))) == len(members)
+        reply = in_steps([server], lambda: c("BZMPOP", 0, 1, "z", "MIN", "COUNT", len(members) - 1))
+        assert [member for member, _ in reply[1]] == members[:-1]
+        assert c("ZRANGE", "z", 0, -1) == members[-1:]
+
+
 def test_short_reads_overtake_a_large_request_and_see_none_of_its_changes(make_cluster):
     server = make_cluster(1)[0]
     assert server.ask("MSET", "other", 1, "first", 0) == "OK"

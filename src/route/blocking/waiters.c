@@ -473,18 +473,35 @@ bool waiters_notify_next_key(struct server *s)
     return true;
 }
 
+/* Like blocking_count_servable(), but returns false instead of waiting for the disk. */
+static bool try_count_servable(const struct group_state *gs, const struct blocking_context *context,
+                               const struct wait_condition *d, uint64_t *n_available)
+{
+    struct store *store = shard_store(gs->shard);
+    const uint64_t failures = store_read_failure_count(store);
+    const struct kv_deferral outer = store_begin_deferral(store, true);
+
+    *n_available = blocking_count_servable(context, d);
+    if (!store_end_deferral(store, outer)) return true;
+    (void)store_clear_failures_since(store, failures);
+    return false;
+}
+
 bool waiters_allow_immediate_pop(const struct server *s, const struct group_state *gs,
                                  const struct blocking_call *b)
 {
     const struct shard_waiters *owner = gs->route->waiter_queues;
+    uint64_t n_available;
 
-    if (b->type == ITEM_STREAM || shard_is_leaderless(gs->shard)) return false;
+    if (b->type == ITEM_STREAM || b->n_keys > UNCHECKED_KEYS_MAX || shard_is_leaderless(gs->shard))
+        return false;
     const struct blocking_context context = make_blocking_context(s, gs, false);
     for (uint32_t i = 0; i < b->n_keys; i++) {
         const struct wait_condition d = blocking_wait_condition(b, i);
         if (owner != NULL && owner->keys.count > 0 && count_waiters_ahead(owner, &d, NULL) > 0)
             return false;
-        if (blocking_count_servable(&context, &d) > 0) return true;
+        if (!try_count_servable(gs, &context, &d, &n_available)) return false;
+        if (n_available > 0) return true;
     }
     return false;
 }
@@ -522,8 +539,8 @@ static enum pop_order check_pop_order(const struct server *s, const struct try_c
 {
     const struct blocking_context context = make_blocking_context(s, t->gs,
                                                                   (t->flags & TRY_WAS_QUEUED) != 0);
-    struct store *store = shard_store(t->gs->shard);
     enum pop_order order = POP_NO_ELEMENT;
+    uint64_t n_available;
 
     *nth = 0;
     if ((t->parsed.command->flags & CF_WRITE) &&
@@ -531,13 +548,7 @@ static enum pop_order check_pop_order(const struct server *s, const struct try_c
         return POP_NOW;
     for (; *nth < t->parsed.n_keys; ++*nth) {
         const struct wait_condition d = blocking_wait_condition(&t->parsed, *nth);
-        const uint64_t failures = store_read_failure_count(store);
-        const struct kv_deferral outer = store_begin_deferral(store, true);
-        const uint64_t n_available = blocking_count_servable(&context, &d);
-        if (store_end_deferral(store, outer)) {
-            (void)store_clear_failures_since(store, failures);
-            return POP_DEFERRED;
-        }
+        if (!try_count_servable(t->gs, &context, &d, &n_available)) return POP_DEFERRED;
         if (n_available == 0) continue;
         if (n_available == BLOCKING_SERVE_ALL) return POP_NOW;
         const uint32_t rank = count_waiters_ahead(t->lease->owner, &d, t->waiter);

@@ -13,6 +13,7 @@
  * preparation: they first do the steps that remain. */
 #pragma once
 
+#include "base/coroutine.h"
 #include "route/request/request.h"
 #include "route/route.h"
 
@@ -72,14 +73,16 @@ static inline uint32_t request_args_per_step(const struct server *s)
  * arguments is stored in `scratch`. */
 static inline struct parsed_command command_decode_next(struct cursor *in, struct buf *scratch)
 {
-    struct forward f = {.commands = *in};
-    const uint32_t n = forward_peek_n_args(&f);
     const struct command *container;
+    uint32_t n = 0;
 
+    check(forward_get_n_args(in, &n));
     scratch->len = 0;
     struct bytes *args = (void *)buf_extend(scratch, n * sizeof *args);
-    forward_next_command(&f, args);
-    *in = f.commands;
+    for (uint32_t i = 0; i < n; i++) {
+        coroutine_charge(scratch->mem, 1);
+        check(get_blob(in, &args[i]));
+    }
     return (struct parsed_command){command_find(args, n, &container), args, n};
 }
 

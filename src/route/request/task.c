@@ -3,6 +3,7 @@
 #include "route/request/task.h"
 
 #include "route/request/reroute.h"
+#include "route/request/task_compute.h"
 
 enum { SCAN_STEPS_PER_ITERATION = 16 };
 
@@ -69,6 +70,7 @@ void task_keep_args(struct task *t, const struct bytes *args, uint32_t n_args)
 static void task_free(struct server *s, struct task *t)
 {
     set_task_state(s, t, TASK_NEW);
+    task_abandon_step(s, t);
     if (t->kind->cleanup != NULL) t->kind->cleanup(s, t);
     buf_free(&t->result_buf);
     buf_free(&t->args_buf);
@@ -138,7 +140,7 @@ static bool run_task_step(struct server *s, struct task *t)
         /* The client has disconnected, so end the task. The error code is arbitrary,
          * because no reply is sent. */
         (void)task_fail(t, ERROR_NOLEADER);
-    } else if (!t->kind->step(s, t)) {
+    } else if (!(t->has_large_input ? task_step_in_coroutine(s, t) : t->kind->step(s, t))) {
         if (t->state == TASK_SUSPENDED || t->state == TASK_RUNNABLE) return true;
         if (t->state == TASK_NEW) set_task_state(s, t, TASK_POLLING);
         if (t->deadline.ns == 0 ||
@@ -230,6 +232,7 @@ bool tasks_on_iteration(struct server *s)
     uint32_t n_scan_steps = 0;
 
     if (s->now.ns >= tasks->wake_at.ns) tasks->wake_at.ns = 0;
+    tasks->n_suspended_steps = 0;
     for (struct dlist_link *at = tasks->polling.first, *next; at != NULL; at = next) {
         next = at->next;
         run_task_step(s, CONTAINER_OF(at, struct task, link));

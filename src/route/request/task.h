@@ -97,6 +97,8 @@ struct task {
     struct bytes *args;
     uint32_t n_args;
     struct buf args_buf;
+    bool has_large_input;   /* See task_compute.h. */
+    struct task_step *step; /* The step that runs in a coroutine, or NULL. */
     enum task_state { TASK_NEW = 0, TASK_SUSPENDED, TASK_RUNNABLE, TASK_POLLING } state;
     /* The link of the list in struct tasks that holds the tasks with this `state`. */
     struct dlist_link link;

@@ -2,8 +2,8 @@
 /* Evaluates requests on the leader. This file decides whether a request may run, runs the
  * commands on the newest state, proposes their effects as a log entry, and sets the reply
  * condition. shard.h defines these terms. */
-#include "base/coroutine.h"
 #include "base/hash.h"
+#include "base/in_steps.h"
 #include "base/mutation.h"
 #include "data/collection/field_ttl.h"
 #include "data/json/path/path.h"
@@ -782,9 +782,11 @@ enum txn_vote evaluation_vote_on_txn(struct shard *s, const struct shard_request
     evaluation_begin_entry(s, q->now);
     enum txn_vote vote = q->request_id.len > 0 ? check_txn_request_id(s, q, reply) : TXN_VOTE_YES;
     if (vote == TXN_VOTE_YES) vote = run_txn_commands(s, q, reply);
+    /* Copying the effects into the PREPARED record may take further steps. */
+    if (vote == TXN_VOTE_YES && s->view.is_in_steps) steps_limit_request(s);
     if (vote != TXN_VOTE_YES || !has_effects(s)) return vote;
     const struct cursor in = entry_effects_cursor(entry_payload(s), NULL);
-    buf_put(effects, in.at, cursor_remaining(&in));
+    buf_put_in_steps(effects, (struct bytes){in.at, cursor_remaining(&in)});
     store_discard_staged_from(s->store, s->next_entry.index);
     absent_keys_on_rollback(s);
     reset_entry(s);

@@ -57,6 +57,15 @@ struct replica_budget {
     uint64_t n_large, n_large_cancelled;
 };
 
+/* The work that a command is charged (base/coroutine.h) for one unit. */
+enum { WORK_PER_UNIT = 32 };
+
+/* Returns the work of one step of a large request. */
+static inline uint64_t replica_budget_step_work(const struct replica_budget *b)
+{
+    return b->step_work != 0 ? b->step_work : (uint64_t)b->work_max * (WORK_PER_UNIT / 2);
+}
+
 /* Recomputes the window from the memory limit and the number of links. Returns true if
  * the window has changed. Every site then needs shard_end_iteration(), to announce the
  * new window. */

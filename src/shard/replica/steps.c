@@ -60,9 +60,7 @@ struct large_request {
 
 static uint64_t step_work(const struct shard *s)
 {
-    const struct replica_budget *b = s->config.budget;
-
-    return b->step_work != 0 ? b->step_work : (uint64_t)b->work_max * (WORK_PER_UNIT / 2);
+    return replica_budget_step_work(s->config.budget);
 }
 
 static bool was_cancelled(const struct shard_steps *l, const struct shard_request *q)

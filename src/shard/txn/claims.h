@@ -4,7 +4,7 @@
 
 #include "shard/txn/record_numbers.h"
 
-enum { COMMIT_INDEXES_MAX = 1024 };
+enum { COMMIT_INDEXES_MAX = 1024, LONG_LISTS_MAX = 16 };
 
 /* The struct is allocated on first use, because a server may have thousands of shards. */
 struct shard_txns {
@@ -13,6 +13,10 @@ struct shard_txns {
     struct record_numbers numbers;
     /* Maps claim_table_key() to CLAIM_WRITER or the reader count. */
     struct hmap locked_keys;
+    /* The lists of claims that are too long to enter into `locked_keys` in one event loop
+     * iteration. A lookup searches each list, which is sorted and belongs to its holder. */
+    struct bytes long_lists[LONG_LISTS_MAX];
+    uint32_t n_long_lists;
     /* Hashes of the transaction ids that must not be prepared in this term, because this
      * shard has reported to another shard that it has no record of them. */
     struct hmap blocked_ids;
@@ -35,12 +39,14 @@ void claims_init(struct shard *s);
 /* Returns the key under which a transaction id is stored in hash tables. */
 uint64_t txn_id_hash(const struct txn_id *id);
 /* Appends the key locks (claims) that the request needs, one u64 per key. A key that is both read
- * and written gets a write lock. */
-void claims_collect(const struct shard *s, const struct shard_request *q, struct buf *out);
-/* Locks the keys for one transaction or reservation. `claims` is a list from claims_collect(). */
-void claims_lock_keys(struct shard_txns *c, struct bytes claims);
+ * and written gets a write lock. If `is_in_steps`, the caller may be suspended. */
+void claims_collect(const struct shard *s, const struct shard_request *q, struct buf *out,
+                    bool is_in_steps);
+/* Locks the keys for one transaction or reservation. `claims` is a list from claims_collect(),
+ * and must stay valid until claims_unlock_keys(). */
+void claims_lock_keys(struct shard *s, struct bytes claims);
 /* Undoes claims_lock_keys(), but wakes no waiting request. */
-void claims_unlock_keys(struct shard_txns *c, struct bytes claims);
+void claims_unlock_keys(struct shard *s, struct bytes claims);
 /* Wakes the requests that can proceed because `claims` were released. */
 void claims_wake_waiters(struct shard *s, struct bytes claims);
 

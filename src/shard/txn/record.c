@@ -233,6 +233,9 @@ void txn_record_emit(struct shard *s, struct txn_record_key key, const struct bu
         const size_t left = record->len - from;
         const struct bytes part = {record->at + from,
                                    left < SYSTEM_VALUE_MAX ? left : SYSTEM_VALUE_MAX};
+        /* Item 0 changes the shard's transaction state, which a cancellation would not undo. */
+        if (s->view.is_in_steps && i == 0) s->ops->await_retry(s);
+        if (s->view.is_in_steps) coroutine_charge(s->config.mem, part.len / 8);
         emit_record_part(s, key, i, part, i >= old_parts ? EFFECT_CREATED : 0);
     }
 }

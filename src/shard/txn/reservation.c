@@ -24,12 +24,12 @@ struct reservation *reservation_of_request(const struct shard *s, const struct s
 
 void reservation_suspend(struct shard *s, const struct reservation *r)
 {
-    claims_unlock_keys(s->txns, buf_bytes(&r->claims));
+    claims_unlock_keys(s, buf_bytes(&r->claims));
 }
 
 void reservation_resume(struct shard *s, struct reservation *r)
 {
-    claims_lock_keys(s->txns, buf_bytes(&r->claims));
+    claims_lock_keys(s, buf_bytes(&r->claims));
     r->last_used_at = s->now;
 }
 
@@ -65,7 +65,7 @@ void reservation_grant(struct shard *s, const struct shard_request *q, struct re
 
     struct reservation *r = mem_alloc(s->config.mem, sizeof *r);
     *r = (struct reservation){.id = q->reservation->id, .claims = buf_new(s->config.mem)};
-    claims_collect(s, q, &r->claims);
+    claims_collect(s, q, &r->claims, false);
     claims_init(s);
     hmap_put(&s->txns->reservations, txn_id_hash(&r->id), r);
     reservation_resume(s, r);

@@ -7,8 +7,9 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "base/minmax.h"
+#include "base/in_steps.h"
 #include "base/mutation.h"
+#include "base/sort.h"
 #include "data/feed/portable_item.h"
 #include "data/mirror_effects.h"
 #include "meta/meta.h"
@@ -54,15 +55,40 @@ static uint64_t claim_table_key(uint64_t claim)
     return claim | 1;
 }
 
-static uintptr_t get_key_holders(const struct shard_txns *c, uint64_t claim)
+static uintptr_t holder_of_claim(uint64_t claim)
 {
-    if (claim_table_key(claim) == claim_table_key(CLAIM_ALL_KEYS))
-        return c->n_writes > 0 ? CLAIM_WRITER : (uintptr_t)c->n_holders * CLAIM_READER;
-    return (uintptr_t)hmap_find(&c->locked_keys, claim_table_key(claim));
+    return (claim & 1) != 0 ? CLAIM_WRITER : CLAIM_READER;
 }
 
-static void set_key_holders(struct shard_txns *c, uint64_t claim, uintptr_t holders)
+static int compare_claimed_keys(const void *a, const void *b)
 {
+    const uint64_t x = claim_table_key(load_u64le(a)), y = claim_table_key(load_u64le(b));
+
+    return x < y ? -1 : x > y;
+}
+
+static uintptr_t get_key_holders(const struct shard_txns *c, uint64_t claim)
+{
+    uint8_t key[sizeof claim];
+
+    if (claim_table_key(claim) == claim_table_key(CLAIM_ALL_KEYS))
+        return c->n_writes > 0 ? CLAIM_WRITER : (uintptr_t)c->n_holders * CLAIM_READER;
+    uintptr_t holders = (uintptr_t)hmap_find(&c->locked_keys, claim_table_key(claim));
+    store_u64le(key, claim);
+    for (uint32_t i = 0; i < c->n_long_lists; i++) {
+        const void *found = bsearch(key, c->long_lists[i].at, c->long_lists[i].len / sizeof key,
+                                    sizeof key, compare_claimed_keys);
+        if (found != NULL) holders += holder_of_claim(load_u64le(found));
+    }
+    return holders;
+}
+
+/* Adds `change` to the key's entry in the table of locked keys. */
+static void add_key_holders(struct shard_txns *c, uint64_t claim, uintptr_t change)
+{
+    const uintptr_t holders = (uintptr_t)hmap_find(&c->locked_keys, claim_table_key(claim)) +
+                              change;
+
     if (holders != 0)
         hmap_put(&c->locked_keys, claim_table_key(claim), (void *)holders);
     else
@@ -78,29 +104,39 @@ static bool has_conflicting_lock(const struct shard_txns *c, uint64_t claim)
     return holders != 0 && ((claim & 1) != 0 || holders == CLAIM_WRITER);
 }
 
-void claims_lock_keys(struct shard_txns *c, struct bytes claims)
+/* Returns whether a hash table operation for each claim would take more than one step. */
+static bool is_long_list(const struct shard *s, struct bytes claims)
 {
+    return claims.len > replica_budget_step_work(s->config.budget);
+}
+
+void claims_lock_keys(struct shard *s, struct bytes claims)
+{
+    struct shard_txns *c = s->txns;
+    const bool is_long = is_long_list(s, claims) && c->n_long_lists < LONG_LISTS_MAX;
     uint64_t claim;
 
-    for (struct cursor in = cursor_of(claims); get_u64(&in, &claim);) {
-        const bool writes = (claim & 1) != 0;
-        set_key_holders(c, claim,
-                        get_key_holders(c, claim) + (writes ? CLAIM_WRITER : CLAIM_READER));
-        c->n_writes += writes;
-    }
+    if (is_long && !IS_MUTANT(s->config.mutant, txn_long_list_unlocked))
+        c->long_lists[c->n_long_lists++] = claims;
+    else if (is_long)
+        c->long_lists[c->n_long_lists++] = (struct bytes){claims.at, 0};
+    for (struct cursor in = cursor_of(claims); get_u64(&in, &claim); c->n_writes += claim & 1)
+        if (!is_long) add_key_holders(c, claim, holder_of_claim(claim));
     c->n_holders++;
 }
 
-void claims_unlock_keys(struct shard_txns *c, struct bytes claims)
+void claims_unlock_keys(struct shard *s, struct bytes claims)
 {
+    struct shard_txns *c = s->txns;
+    uint32_t i = 0;
     uint64_t claim;
 
-    for (struct cursor in = cursor_of(claims); get_u64(&in, &claim);) {
-        const bool writes = (claim & 1) != 0;
-        set_key_holders(c, claim,
-                        get_key_holders(c, claim) - (writes ? CLAIM_WRITER : CLAIM_READER));
-        c->n_writes -= writes;
-    }
+    while (i < c->n_long_lists && c->long_lists[i].at != claims.at)
+        i++;
+    const bool is_long = i < c->n_long_lists;
+    if (is_long) c->long_lists[i] = c->long_lists[--c->n_long_lists];
+    for (struct cursor in = cursor_of(claims); get_u64(&in, &claim); c->n_writes -= claim & 1)
+        if (!is_long) add_key_holders(c, claim, -holder_of_claim(claim));
     c->n_holders--;
 }
 
@@ -181,6 +217,10 @@ void claims_wake_waiters(struct shard *s, struct bytes claims)
 {
     uint64_t claim;
 
+    if (is_long_list(s, claims)) {
+        txn_wake_waiters(s, false);
+        return;
+    }
     wake_key_queue(s, CLAIM_ALL_KEYS);
     for (struct cursor in = cursor_of(claims); get_u64(&in, &claim);)
         wake_key_queue(s, claim);
@@ -234,7 +274,7 @@ static struct open_txn *find_by_record_key(struct shard *s, const struct txn_rec
 
 static void release_prepared_claims(struct shard *s, struct open_txn *o)
 {
-    claims_unlock_keys(s->txns, o->claims);
+    claims_unlock_keys(s, o->claims);
     heap_remove(&s->txns->prepared, &o->by_time);
     claims_wake_waiters(s, o->claims);
 }
@@ -302,7 +342,7 @@ static void add_open_txn(struct shard *s, struct txn_record_key key, struct byte
     memcpy(claims, r.bytes.at + h.claims_at, h.claims_len);
     buf_free(&r.bytes);
     if (o->state == TXN_PREPARED) {
-        claims_lock_keys(s->txns, o->claims);
+        claims_lock_keys(s, o->claims);
         heap_set(&s->txns->prepared, &o->by_time, (uint64_t)times.commit_ms);
     }
     if (key.number != 0) record_numbers_add(&s->txns->numbers, s->config.mem, o);
@@ -448,7 +488,34 @@ static int compare_claims(const void *a, const void *b)
     return x < y ? -1 : x > y;
 }
 
-void claims_collect(const struct shard *s, const struct shard_request *q, struct buf *out)
+/* Sorts the claims, and keeps only the last claim of each key, which is the write lock. */
+static void sort_claims(struct buf *claims, bool is_in_steps)
+{
+    const size_t n = claims->len / sizeof(uint64_t);
+    struct sort_item *items = mem_alloc(claims->mem, is_in_steps * n * sizeof *items);
+
+    for (size_t i = 0; is_in_steps && i < n; i++) {
+        coroutine_charge(claims->mem, 1);
+        items[i] = (struct sort_item){load_u64le(claims->at + i * sizeof(uint64_t)), NULL};
+    }
+    if (is_in_steps)
+        sort_items(items, n, NULL, claims->mem);
+    else if (n > 0)
+        qsort(claims->at, n, sizeof(uint64_t), compare_claims);
+    claims->len = 0;
+    for (size_t i = 0; i < n; i++) {
+        const uint64_t claim = is_in_steps ? items[i].sort_key
+                                           : load_u64le(claims->at + i * sizeof claim);
+        if (claims->len > 0 &&
+            (load_u64le(claims->at + claims->len - sizeof claim) | 1) == (claim | 1))
+            claims->len -= sizeof claim;
+        buf_put_u64(claims, claim);
+    }
+    mem_free(claims->mem, items, is_in_steps * n * sizeof *items);
+}
+
+void claims_collect(const struct shard *s, const struct shard_request *q, struct buf *out,
+                    bool is_in_steps)
 {
     buf_put(out, claims_to_reserve(q).at, claims_to_reserve(q).len);
     if (q->request_id.len > 0) append_claim(out, q->request_id, true);
@@ -460,31 +527,23 @@ void claims_collect(const struct shard *s, const struct shard_request *q, struct
         uint32_t at = 0;
         if (IS_MUTANT(s->config.mutant, txn_free_read) && q->is_cross_shard && !writes) continue;
         if (c->flags & CF_FANOUT) buf_put_u64(out, CLAIM_ALL_KEYS | writes);
-        while ((at = command_next_key(c, at, q->args[i], q->n_args[i])) != 0)
+        while ((at = command_next_key(c, at, q->args[i], q->n_args[i])) != 0) {
+            if (is_in_steps) coroutine_charge(out->mem, 2);
             append_claim(out, q->args[i][at], writes);
+        }
         struct cursor effects = mirror_effects_of_command(c, q->args[i]);
         struct bytes keys[2];
         for (uint32_t n; (n = mirror_effects_next_claims(&effects, keys)) > 0;)
             while (n-- > 0)
                 append_claim(out, keys[n], true);
     }
-    const size_t n = out->len / sizeof(uint64_t);
-    size_t n_unique = 0;
-    if (n > 0) qsort(out->at, n, sizeof(uint64_t), compare_claims);
-    for (size_t i = 0; i < n; i++) {
-        const uint64_t claim = load_u64le(out->at + i * sizeof claim);
-        if (n_unique > 0 &&
-            (load_u64le(out->at + (n_unique - 1) * sizeof claim) | 1) == (claim | 1))
-            n_unique--;
-        store_u64le(out->at + n_unique++ * sizeof claim, claim);
-    }
-    out->len = n_unique * sizeof(uint64_t);
+    sort_claims(out, is_in_steps);
 }
 
 static struct key_waiter *waiter_new(struct shard *s, const struct shard_request *q,
                                      struct buf *claims)
 {
-    claims_collect(s, q, claims);
+    claims_collect(s, q, claims, false);
     const uint32_t n = (uint32_t)(claims->len / sizeof(uint64_t));
     struct key_waiter *w = mem_alloc_zeroed(s->config.mem, sizeof *w + n * sizeof *w->nodes);
 
@@ -601,7 +660,7 @@ static void emit_prepared_record(struct shard *s, const struct txn *txn, struct 
     const bool stores_events = s->notify.events != NULL &&
                                s->notify.events->out.len <= txn_bytes_max(s);
     const struct bytes events = stores_events ? buf_bytes(&s->notify.events->out) : BYTES_OF("");
-    struct buf record = buf_new(s->config.mem);
+    struct buf record = buf_new(mem_temporary(s->config.mem));
     uint32_t old_parts;
     const struct txn_record_key key = choose_record_key(s, &txn->id, &old_parts);
 
@@ -609,11 +668,11 @@ static void emit_prepared_record(struct shard *s, const struct txn *txn, struct 
                 TXN_FIXED_BYTES_MAX + txn->groups.len + claims.len + events.len + effects.len);
     txn_record_encode_header(&record, txn, TXN_PREPARED, key.number != 0);
     buf_put_u32(&record, (uint32_t)(claims.len / sizeof(uint64_t)));
-    buf_put(&record, claims.at, claims.len);
+    buf_put_in_steps(&record, claims);
     buf_put_u32(&record, (uint32_t)events.len);
     buf_put(&record, events.at, events.len);
     entry_time_encode(s, &record, NULL);
-    buf_put(&record, effects.at, effects.len);
+    buf_put_in_steps(&record, effects);
     s->ops->begin_entry(s, now);
     txn_record_emit(s, key, &record, old_parts);
     buf_free(&record);
@@ -646,22 +705,30 @@ static enum shard_refusal prepare_txn(struct shard *s, const struct shard_reques
                                       bool may_write_now)
 {
     const size_t before = reply->out->len;
-    struct buf claims = buf_new(s->config.mem), effects = buf_new(s->config.mem);
-    enum txn_vote vote = s->ops->vote_on_txn(s, q, reply, &effects);
+    struct buf claims = buf_new(mem_temporary(s->config.mem)), effects = claims, groups = claims;
+    struct txn txn = *s->eval.txn_call->txn;
 
     (void)may_write_now;
+    if (s->view.is_in_steps) {
+        buf_put(&groups, txn.groups.at, txn.groups.len);
+        txn.groups = buf_bytes(&groups);
+    }
+    enum txn_vote vote = s->ops->vote_on_txn(s, q, reply, &effects);
     if (s->eval.refusal != SHARD_ACCEPTED) return s->eval.refusal;
     *condition = (struct shard_reply_condition){0};
-    if (vote != TXN_VOTE_YES) s->ops->end_entry(s, READ_LINEARIZABLE, condition);
-    claims_collect(s, q, &claims);
+    if (vote == TXN_VOTE_YES)
+        claims_collect(s, q, &claims, s->view.is_in_steps);
+    else
+        s->ops->end_entry(s, READ_LINEARIZABLE, condition);
     if (claims.len + effects.len > txn_bytes_max(s)) vote = TXN_VOTE_TOO_LARGE;
     if (vote == TXN_VOTE_YES) {
-        emit_prepared_record(s, s->eval.txn_call->txn, buf_bytes(&claims), buf_bytes(&effects),
-                             q->now);
+        emit_prepared_record(s, &txn, buf_bytes(&claims), buf_bytes(&effects), q->now);
         s->ops->end_entry(s, READ_ANY, condition);
     } else if (vote == TXN_VOTE_WATCH_CHANGED || vote == TXN_VOTE_TOO_LARGE) {
         reply->out->len = before;
     }
+    if (s->view.is_in_steps) s->ops->await_retry(s);
+    buf_free(&groups);
     buf_free(&claims);
     buf_free(&effects);
     *s->eval.txn_call->vote = vote;

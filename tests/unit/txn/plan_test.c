@@ -149,7 +149,8 @@ static void expect_part(struct plan_fixture *r, uint32_t i, const char *commands
 
 static void build_plan_and_expect_parts(struct plan_fixture *r, uint32_t n_parts)
 {
-    assert_int_equal(txn_plan_build(r->plan, &r->client_ctx), ERROR_NONE);
+    txn_plan_divide(r->plan);
+    assert_int_equal(txn_plan_finish(r->plan, &r->client_ctx), ERROR_NONE);
     assert_int_equal(r->plan->n_parts, n_parts);
 }
 
@@ -252,7 +253,8 @@ static void rename_aborts_if_destination_refuses_value(void **state)
     txn_plan_encode_expected(r->plan, 1, &expected_replies);
     assert_true(bytes_equal(buf_bytes(&expected_replies), BYTES_OF("\0\0\0\0\5+OK\r\n")));
     assert_true(txn_plan_learn_replies(r->plan, 1, BYTES_OF("-FULL\r\n")));
-    assert_int_equal(txn_plan_build(r->plan, &r->client_ctx), ERROR_TXN_TARGET);
+    txn_plan_divide(r->plan);
+    assert_int_equal(txn_plan_finish(r->plan, &r->client_ctx), ERROR_TXN_TARGET);
     buf_free(&expected_replies);
     plan_fixture_free(r);
 }

@@ -181,6 +181,7 @@ DATA_SETS = (
     SUNIONSTORE {t} {k} {k} -> :{n}
     SDIFFSTORE {t} {k} {k2} -> :{n}
     SADD {t} <#> -> :{n}
+    BATCH SADD {t} <#> -> :?
     SREM {k} <#> -> :{n}
     SPOP {k} {half} -> *{half}
     UNLINK {k} -> :1
@@ -199,6 +200,8 @@ DATA_SETS = (
     MULTI; EACH SET {tag}# 1; EXEC -> *{n} +OK
     MULTI; EACH SET {tag}# 1; DISCARD -> +OK
     MSET <{tag}# 1> -> +OK
+    BATCH MSET <{tag}# 1> -> +OK
+    BATCH MGET <{tag}#> -> *? $8 {first}
     MSETNX <{t}# 1> -> :1
     MSETEX {n} <{tag}# 1> PX 1 -> :1
     DEL <{tag}#> -> :{n}

@@ -711,6 +711,9 @@ static size_t run_commands(struct server *s, struct client *c, struct bytes inpu
         calls_record_command(s, &c->client_ctx, parsed.args, parsed.n_args);
         charge_command_bytes(c, parsed.used);
         if (UNLIKELY(c->client_ctx.awaits_command)) wide_read_on_start(s, c);
+        if (UNLIKELY(s->replica_budget.delays_requests) && command != NULL &&
+            replica_budget_delays_command(&s->replica_budget, command->id))
+            n = ITERATION_COMMANDS_MAX - 1;
         if (UNLIKELY(memory->pushed_bytes > 0)) pacing_charge_publisher(s, c);
         if (UNLIKELY(exceeds_backpressure_limits(s, c, 2)) ||
             (UNLIKELY(memory->total_bytes > memory->limit_bytes / 2) &&

@@ -477,18 +477,18 @@ static struct instant next_wakeup_time(struct server *s, bool has_more_work)
     return wake;
 }
 
-/* Resumes the Lua scripts that were postponed because scripts had used up their time for
- * one event loop iteration. They resume only after an iteration has ended and sent its
- * messages, which the scripts would otherwise delay. */
-static void resume_postponed_scripts(struct server *s)
+/* Resumes the costly requests (replica_budget.h) and the Lua scripts that were postponed because
+ * they had used up their share of one event loop iteration. Scripts resume only after an iteration
+ * has ended and sent its messages, which the scripts would otherwise delay. */
+static void resume_postponed_requests(struct server *s)
 {
     struct script_cache *scripts = s->scripts;
+    const bool retries = replica_budget_resume_commands(&s->replica_budget) || scripts->has_yielded;
 
-    if (scripts_must_yield(scripts) && !scripts->has_yielded) return;
-    for (uint32_t i = 0; scripts->has_yielded && i < s->n_groups; i++)
+    for (uint32_t i = 0; retries && i < s->n_groups; i++)
         if (s->all_groups[i]->route->request_queues != NULL)
             group_state_schedule_retry(s, s->all_groups[i]);
-    scripts->spent_ns = 0;
+    if (scripts->has_yielded || !scripts_must_yield(scripts)) scripts->spent_ns = 0;
 }
 
 /* ---- the phases of an iteration ----
@@ -583,7 +583,7 @@ void server_end_iteration(struct server *s, struct server_actions *out)
 {
     s->stats.iterations++;
     s->work.apply_left = s->work.scan_left = s->work.apply_max;
-    resume_postponed_scripts(s);
+    resume_postponed_requests(s);
     if (s->phase != PHASE_ENDED) peers_receive_deferred(s);
     bool has_more_work = false;
     if (s->phase != PHASE_ENDED && s->wal_open && s->lifecycle->recover == NULL) {
@@ -596,7 +596,8 @@ void server_end_iteration(struct server *s, struct server_actions *out)
     advance_life_cycle(s);
     if (s->phase != PHASE_ENDED) has_more_work |= send_output(s);
     s->scripts->has_yielded = scripts_must_yield(s->scripts);
-    const struct instant wake = next_wakeup_time(s, has_more_work || s->scripts->has_yielded);
+    const struct instant wake = next_wakeup_time(s, has_more_work || s->scripts->has_yielded ||
+                                                        s->replica_budget.delays_requests);
     if (s->phase != PHASE_ENDED) engine_maintenance_submit_fetches(s);
     temporary_free_abandoned(s->mem->temporary);
     context_take_actions(s, out);

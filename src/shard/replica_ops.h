@@ -55,6 +55,8 @@ struct replica_ops {
     void (*cancel_steps)(struct shard *s);
     /* steps_are_advised() */
     bool (*are_steps_advised)(const struct shard *s, const struct shard_request *q, uint64_t work);
+    /* steps_work_max() */
+    uint64_t (*step_work)(const struct shard *s);
     /* steps_charge_effect() */
     void (*charge_effect)(struct shard *s, const struct effect *e);
     /* steps_await_retry() */

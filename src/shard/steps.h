@@ -28,12 +28,12 @@
 #pragma once
 
 #include "base/coroutine.h"
-#include "shard/replica/replica_budget.h"
 #include "shard/shard.h"
 
-/* The work that a command is charged for looking up a key, for reading a page of a collection, and
- * for an effect. */
+/* The work that a command is charged for one unit of replica_budget.h, for looking up a key, for
+ * reading a page of a collection, and for an effect. */
 enum {
+    WORK_PER_UNIT = 32,
     WORK_KEY = WORK_PER_UNIT / 2,
     WORK_PLAIN_PAGE = WORK_PER_UNIT / 4,
     WORK_PLAIN_EFFECT = WORK_PER_UNIT,
@@ -64,8 +64,10 @@ struct shard_steps {
 };
 
 /* Makes the commands of the current request stop, and set s->eval.is_too_large, after the work that
- * is allowed outside a coroutine. coroutine_unlimit_caller() ends this. */
-void steps_limit_request(struct shard *s);
+ * is allowed outside a coroutine. Returns that work. */
+int64_t steps_limit_request(struct shard *s);
+/* Returns the work of one step. */
+uint64_t steps_work_max(const struct shard *s);
 /* Marks the request's command as large, and returns true, if the request can run in steps. */
 bool steps_mark_large(struct shard *s, const struct shard_request *q);
 /* Returns whether the request's command is marked as large, and the request can run in steps. */

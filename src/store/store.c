@@ -948,11 +948,16 @@ static struct node *rebuild_overlay_before(struct store *s, struct log_index fro
 
 void store_discard_staged_from(struct store *s, struct log_index from)
 {
+    enum { UNDONE_CHANGES_MAX = 4096 };
+
     if (!IS_MUTANT(s->config.mutant, trees_born)) s->next_tree_id = (struct tree_id){0};
     if (s->last_staged == NULL || node_changed_at(s->last_staged).v < from.v) return;
 
     page_undo_rollback(s, from);
-    const bool can_undo = s->entry_undo.is_valid && node_changed_at(s->last_staged).v == from.v;
+    /* Rebuilding the overlay is faster if the entry has far more changes than the earlier entries. */
+    const bool can_undo = s->entry_undo.is_valid && node_changed_at(s->last_staged).v == from.v &&
+                          s->n_staged - s->entry_undo.n_staged <=
+                              UNDONE_CHANGES_MAX + s->entry_undo.n_staged - s->n_committed;
     const struct node *first = can_undo ? undo_newest_entry(s) : rebuild_overlay_before(s, from);
     collection_cache_clear(&s->collection_cache);
     arena_rollback(&s->staging, node_links(first), s->n_staged);

@@ -46,7 +46,8 @@ def test_the_coordinator_of_a_transaction_computes_in_steps(cluster):  # noqa: F
         assert set(in_steps([coordinator], lambda: c("SUNION", "set", "c:set"))) == near | far
         assert in_steps([coordinator], lambda: c("SINTERSTORE", "both", "set", "c:set")) == N // 2
         assert set(c("SMEMBERS", "both")) == near & far
-        assert in_steps([coordinator], lambda: c("MSET", *(w for k in keys for w in (k, k)))) == "OK"
+        words = [word for key in keys for word in (key, key)]
+        assert in_steps([coordinator], lambda: c("MSET", *words)) == "OK"
         assert in_steps([coordinator], lambda: c("MGET", *keys)) == [k.encode() for k in keys]
     for name in "c", "default":
         cluster.wait_equal_digests(name)
@@ -77,6 +78,25 @@ def test_a_blocking_pop_of_many_elements_runs_in_steps(make_cluster):
         reply = in_steps([server], lambda: c("BZMPOP", 0, 1, "z", "MIN", "COUNT", len(members) - 1))
         assert [member for member, _ in reply[1]] == members[:-1]
         assert c("ZRANGE", "z", 0, -1) == members[-1:]
+
+
+@pytest.mark.parametrize("is_leader", [True, False])
+def test_a_pipeline_of_costly_commands_takes_many_iterations(cluster, is_leader):  # noqa: F811
+    """Each command needs less than a step, and the whole pipeline arrives in one read."""
+    leader, n, key = cluster.wait_leader(), 300, f"p{is_leader}"
+    server = leader if is_leader else next(other for other in cluster if other is not leader)
+    with server.conn(timeout=120) as c:
+        assert c("RPUSH", key, *range(3000)) == 3000
+        for commands, replies, at in [
+            ([("SORT", key, "LIMIT", i, 1, "STORE", f"{key}{i}") for i in range(n)],
+             [1] * n, leader),
+            ([("SORT_RO", key, "LIMIT", i, 1) for i in range(n)],
+             [[b"%d" % i] for i in range(n)], server),
+        ]:
+            before = counters([at], "loop_iterations")
+            assert c.pipeline(commands) == replies
+            assert counters([at], "loop_iterations") - before > n // 10
+        assert c.pipeline([("LPOP", f"{key}{i}") for i in range(n)]) == [r for r, in replies]
 
 
 def test_short_reads_overtake_a_large_request_and_see_none_of_its_changes(make_cluster):

@@ -18,6 +18,7 @@ static void start_key_fetches(struct server *s, struct group_state *gs, struct r
 {
     r->has_prefetched_keys = true;
     if (r->kind != FORWARD_COMMANDS && r->kind != FORWARD_EXEC) return;
+    if (s->replica_budget.delays_requests) return;
     const struct decoded_request *d = request_try_decode(s, r);
     if (d == NULL) return;
     r->fetch.tag = shard_fetch_keys(gs->shard, &(struct shard_request){

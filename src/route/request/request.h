@@ -197,6 +197,7 @@ struct request {
     /* The end of the body, of which the first `copied_bytes` are already in `body`. */
     struct buf parts[2];
     size_t copied_bytes;
+    uint64_t prepared_at_iteration;  /* The last iteration in which request_prepare() left work. */
     struct decoded_request *decoded; /* May be NULL or incomplete. Use request_decode(). */
     enum forward_kind kind;
     uint8_t resp;

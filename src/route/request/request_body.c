@@ -317,8 +317,9 @@ static bool prepare_step(struct server *s, struct request *r)
 
 bool request_prepare(struct server *s, struct request *r)
 {
-    if (LIKELY(request_body_bytes(r) <= request_args_per_step(s)) || prepare_step(s, r))
-        return true;
+    if (LIKELY(request_body_bytes(r) <= request_args_per_step(s))) return true;
+    if (r->prepared_at_iteration != s->stats.iterations + 1 && prepare_step(s, r)) return true;
+    r->prepared_at_iteration = s->stats.iterations + 1;
     group_state_schedule_retry(s, server_group_state_ensure(s, r->group));
     return false;
 }

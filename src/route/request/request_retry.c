@@ -26,6 +26,7 @@ static void check_read_index_request(struct server *s, struct group_state *gs, s
     switch (shard_check_read_index(gs->shard, r->replica_wait.read_index_round)) {
     case CONDITION_PENDING: return;
     case CONDITION_MET:
+        if (UNLIKELY(s->replica_budget.delays_requests)) return;
         switch (request_check_replica_position(s, gs, r)) {
         case POSITION_LOST: return;
         /* The client has seen a log position that is not committed yet, so only the

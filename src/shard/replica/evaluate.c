@@ -363,7 +363,7 @@ static bool run_commands(struct shard *s, const struct shard_request *q, struct 
     if (q->is_exec) reply_array(reply, q->n_commands);
     s->eval.n_hits = s->eval.n_misses = 0;
     const struct kv_deferral outer = begin_deferral(s, q);
-    steps_limit_request(s);
+    const int64_t work_max = steps_limit_request(s);
     if (UNLIKELY(q->is_exec || q->request_id.len > 0)) record_request_usage(s, &usage, q);
     for (uint32_t i = 0; i < q->n_commands && !stopped && !corruption_was_encountered(s); i++) {
         const size_t at = reply->out->len;
@@ -409,6 +409,7 @@ static bool run_commands(struct shard *s, const struct shard_request *q, struct 
             rollback_request(s, q, reply->out, start, at);
     }
     end_deferral(s, outer);
+    steps_charge_request(s->config.budget, q, work_max - mem_temporary(s->config.mem)->work_left);
     if (UNLIKELY(s->view.is_in_steps))
         steps_await_retry(s);
     else
@@ -783,7 +784,7 @@ enum txn_vote evaluation_vote_on_txn(struct shard *s, const struct shard_request
     enum txn_vote vote = q->request_id.len > 0 ? check_txn_request_id(s, q, reply) : TXN_VOTE_YES;
     if (vote == TXN_VOTE_YES) vote = run_txn_commands(s, q, reply);
     /* Copying the effects into the PREPARED record may take further steps. */
-    if (vote == TXN_VOTE_YES && s->view.is_in_steps) steps_limit_request(s);
+    if (vote == TXN_VOTE_YES && s->view.is_in_steps) (void)steps_limit_request(s);
     if (vote != TXN_VOTE_YES || !has_effects(s)) return vote;
     const struct cursor in = entry_effects_cursor(entry_payload(s), NULL);
     buf_put_in_steps(effects, (struct bytes){in.at, cursor_remaining(&in)});
@@ -836,6 +837,9 @@ static inline enum shard_refusal check_keys_are_available(struct shard *s,
     if (refusal != SHARD_ACCEPTED) return refusal;
     if (closed_prefix_refuses_request(s, q)) return SHARD_PREFIX_CLOSED;
     if (calls_stale_function(s, q)) return SHARD_BEHIND;
+    if (UNLIKELY(s->config.budget->delays_requests) && q->may_run_in_steps &&
+        replica_budget_delays_command(s->config.budget, steps_command_id(q)))
+        return SHARD_BUSY;
     if (txn_delays_request(s, q)) return SHARD_KEYS_LOCKED;
     return fetch_delays_request(s, q) ? SHARD_FETCHING : SHARD_ACCEPTED;
 }

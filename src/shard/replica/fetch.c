@@ -2,6 +2,7 @@
 /* Fetches the records of requests and log entries. See fetch.h. */
 #include "shard/replica/fetch.h"
 
+#include "base/minmax.h"
 #include "shard/replica/corruption.h"
 #include "shard/replica/shard_internal.h"
 
@@ -38,6 +39,9 @@ uint64_t shard_fetch_keys(struct shard *s, const struct shard_request *q)
              (at = command_next_key(q->commands[i], at, q->args[i], q->n_args[i])) != 0 &&
              n_keys++ < ROUND_KEYS_MAX;)
             fetch_key(s, q->args[i][at], &last, &n);
+    /* The limit keeps a request from being delayed by its own lookups. */
+    const uint64_t work_max = replica_budget_step_work(s->config.budget) / 2;
+    steps_charge_request(s->config.budget, q, (int64_t)min_u64(n_keys * WORK_KEY, work_max));
     return last;
 }
 

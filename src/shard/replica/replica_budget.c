@@ -53,6 +53,25 @@ void replica_budget_spend(struct shard *s, uint64_t units)
     s->config.budget->total_units += units;
 }
 
+void replica_budget_charge_command(struct replica_budget *b, uint32_t command_id, uint64_t work)
+{
+    _Static_assert((int)COMMAND_END <= BUDGET_COMMANDS_MAX, "each command needs a bit");
+
+    b->costly_commands[command_id / 64] |= UINT64_C(1) << command_id % 64;
+    b->costly_work += work;
+    b->delays_requests = b->costly_work >= 2 * replica_budget_step_work(b);
+}
+
+bool replica_budget_resume_commands(struct replica_budget *b)
+{
+    const bool has_delayed = b->delays_requests;
+
+    if (b->costly_work > 0) memset(b->costly_commands, 0, sizeof b->costly_commands);
+    b->costly_work = 0;
+    b->delays_requests = false;
+    return has_delayed;
+}
+
 /* ---- the queue ---- */
 
 void replica_budget_dequeue(struct shard *s)

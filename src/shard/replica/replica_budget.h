@@ -10,6 +10,10 @@
  * in the next iterations. Tombstone removal has a second budget of the same size, so that neither
  * kind of work can starve the other. Large requests use the first budget and the queue too.
  *
+ * A request that needs less than a step can still be *costly*, such as an MSET of 1,000 keys. Once
+ * costly requests have done the work of two steps in one iteration, further requests with the same
+ * commands wait for the next iteration. Other commands continue, so cheap requests do not wait.
+ *
  * Memory. A link is a pair of a site on this server and one of the site's peers. The
  * links share 1/16 of the memory limit equally. A link's share is its window: the bytes
  * of unacknowledged entries that the peer may send (replication/multi/send.c).
@@ -22,6 +26,8 @@
 #include "base/ids.h"
 
 struct shard;
+
+enum { BUDGET_COMMANDS_MAX = 512 };
 
 struct replica_budget {
     /* ---- set by the server ---- */
@@ -36,6 +42,9 @@ struct replica_budget {
 
     /* Units that this iteration has spent on replication and on tombstone removal. */
     uint64_t replication_units, cleanup_units;
+    /* The work of this iteration's costly requests, and a bit for the id of each of their commands. */
+    uint64_t costly_work, costly_commands[BUDGET_COMMANDS_MAX / 64];
+    bool delays_requests;       /* `costly_work` has reached its limit. */
     struct shard *first, *last; /* The queue of sites that have work left. */
     uint32_t n_queued;
     struct shard *running; /* The site that was taken from the queue and is working. */
@@ -57,14 +66,27 @@ struct replica_budget {
     uint64_t n_large, n_large_cancelled;
 };
 
-/* The work that a command is charged (base/coroutine.h) for one unit. */
-enum { WORK_PER_UNIT = 32 };
-
-/* Returns the work of one step of a large request. */
+/* Returns the work (base/coroutine.h) of one step of a large request, which is half of `work_max`
+ * units. */
 static inline uint64_t replica_budget_step_work(const struct replica_budget *b)
 {
-    return b->step_work != 0 ? b->step_work : (uint64_t)b->work_max * (WORK_PER_UNIT / 2);
+    enum { HALF_WORK_PER_UNIT = 16 };
+
+    return b->step_work != 0 ? b->step_work : (uint64_t)b->work_max * HALF_WORK_PER_UNIT;
 }
+
+/* Returns whether a request must wait for the next iteration. `command_id` names its command. */
+static inline bool replica_budget_delays_command(const struct replica_budget *b,
+                                                 uint32_t command_id)
+{
+    return UNLIKELY(b->delays_requests) &&
+           (b->costly_commands[command_id / 64] >> command_id % 64 & 1) != 0;
+}
+
+/* Records the work of a costly request. */
+void replica_budget_charge_command(struct replica_budget *b, uint32_t command_id, uint64_t work);
+/* Forgets the costly requests. Returns whether requests may have waited because of them. */
+bool replica_budget_resume_commands(struct replica_budget *b);
 
 /* Recomputes the window from the memory limit and the number of links. Returns true if
  * the window has changed. Every site then needs shard_end_iteration(), to announce the

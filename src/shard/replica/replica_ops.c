@@ -23,6 +23,7 @@ const struct replica_ops shard_replica_ops = {
     steps_complete,
     steps_cancel,
     steps_are_advised,
+    steps_work_max,
     steps_charge_effect,
     steps_await_retry,
     shard_awaits_retry,

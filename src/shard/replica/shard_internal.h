@@ -3,6 +3,7 @@
  * them. */
 #pragma once
 
+#include "shard/replica/replica_budget.h"
 #include "shard/txn/hooks.h"
 #include "store/corruption.h"
 
@@ -206,6 +207,22 @@ static inline enum shard_refusal steps_run(struct shard *s, const struct shard_r
     }
     return steps_start(s, q, reply, condition, may_write_now, evaluate);
 }
+/* Returns the id of the command under which the request's work is counted (replica_budget.h). */
+static inline uint32_t steps_command_id(const struct shard_request *q)
+{
+    return q->n_commands == 1 ? q->commands[0]->id : COMMAND_EXEC;
+}
+
+/* Counts `work` against this iteration's budget, if it makes the request costly. */
+static inline void steps_charge_request(struct replica_budget *b, const struct shard_request *q,
+                                        int64_t work)
+{
+    enum { COSTLY_WORK = 32 * WORK_PER_UNIT };
+
+    if (UNLIKELY(work > COSTLY_WORK))
+        replica_budget_charge_command(b, steps_command_id(q), (uint64_t)work);
+}
+
 /* Returns whether a read has failed since the current evaluation began. */
 static inline bool corruption_was_encountered(const struct shard *s)
 {

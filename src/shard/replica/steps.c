@@ -58,7 +58,7 @@ struct large_request {
 
 /* ---- which requests are evaluated in steps ---- */
 
-static uint64_t step_work(const struct shard *s)
+uint64_t steps_work_max(const struct shard *s)
 {
     return replica_budget_step_work(s->config.budget);
 }
@@ -83,7 +83,7 @@ bool steps_are_needed(const struct shard *s, const struct shard_request *q)
 
 bool steps_are_advised(const struct shard *s, const struct shard_request *q, uint64_t work)
 {
-    return work > step_work(s) && can_run_in_steps(s, q);
+    return work > steps_work_max(s) && can_run_in_steps(s, q);
 }
 
 bool steps_mark_large(struct shard *s, const struct shard_request *q)
@@ -112,14 +112,13 @@ bool steps_require(struct shard *s)
     return s->view.is_in_steps;
 }
 
-void steps_limit_request(struct shard *s)
+int64_t steps_limit_request(struct shard *s)
 {
-    if (UNLIKELY(s->view.is_in_steps)) {
-        mem_temporary(s->config.mem)->work_left = (int64_t)step_work(s);
-        return;
-    }
-    coroutine_limit_caller(s->config.mem, (int64_t)step_work(s) * UNINTERRUPTED_STEPS,
-                           abandon_request, s);
+    const int64_t step = (int64_t)steps_work_max(s);
+
+    if (UNLIKELY(s->view.is_in_steps)) return mem_temporary(s->config.mem)->work_left = step;
+    coroutine_limit_caller(s->config.mem, step * UNINTERRUPTED_STEPS, abandon_request, s);
+    return step * UNINTERRUPTED_STEPS;
 }
 
 void steps_charge_effect(struct shard *s, const struct effect *e)
@@ -276,7 +275,7 @@ static bool run_step(struct shard *s, struct large_request *r, bool has_caller)
     set_suspended(s, false);
     swap_shared_state(s, r);
     s->view.is_in_steps = true;
-    const bool has_ended = coroutine_resume(r->coroutine, step_work(s));
+    const bool has_ended = coroutine_resume(r->coroutine, steps_work_max(s));
     s->view.is_in_steps = false;
     swap_shared_state(s, r);
     set_suspended(s, !has_ended);
@@ -309,10 +308,16 @@ static enum shard_refusal deliver_results(struct shard *s, const struct shard_re
     struct large_request *r = s->steps.request;
     const enum shard_refusal refusal = r->refusal;
 
-    if (reply->out->len == 0 && reply->out->mem == r->reply_bytes.mem && r->reply_bytes.len > 0) {
-        const struct buf empty = *reply->out;
+    /* Copying a large reply to new memory would cause too many page faults. */
+    if (reply->out->len < r->reply_bytes.len && reply->out->mem == r->reply_bytes.mem) {
+        const struct buf head = *reply->out;
+        if (head.len > 0) {
+            (void)buf_extend(&r->reply_bytes, head.len);
+            memmove(r->reply_bytes.at + head.len, r->reply_bytes.at, r->reply_bytes.len - head.len);
+            memcpy(r->reply_bytes.at, head.at, head.len);
+        }
         *reply->out = r->reply_bytes;
-        r->reply_bytes = empty;
+        r->reply_bytes = head;
     } else {
         buf_put(reply->out, r->reply_bytes.at, r->reply_bytes.len);
     }

@@ -107,7 +107,7 @@ static bool has_conflicting_lock(const struct shard_txns *c, uint64_t claim)
 /* Returns whether a hash table operation for each claim would take more than one step. */
 static bool is_long_list(const struct shard *s, struct bytes claims)
 {
-    return claims.len > replica_budget_step_work(s->config.budget);
+    return claims.len > s->ops->step_work(s);
 }
 
 void claims_lock_keys(struct shard *s, struct bytes claims)
@@ -806,7 +806,10 @@ static bool open_complete_record(struct txn_record_reader *r, struct shard *s,
 {
     (void)txn_record_open(r, s, key, BYTES_OF(""));
     buf_reserve(&r->bytes, (size_t)(r->n_parts - r->n_loaded) * SYSTEM_VALUE_MAX);
-    txn_record_load(r, SIZE_MAX);
+    while (r->n_loaded < r->n_parts && !r->is_corrupt) {
+        if (s->view.is_in_steps) coroutine_charge(s->config.mem, SYSTEM_VALUE_MAX / BYTES_PER_WORK);
+        txn_record_load(r, r->bytes.len + 1);
+    }
     if (r->is_corrupt) buf_free(&r->bytes);
     return !r->is_corrupt;
 }
@@ -852,11 +855,11 @@ static enum shard_refusal resolve_txn(struct shard *s, const struct shard_reques
     struct txn_record_reader prepared;
 
     (void)reply, (void)may_write_now;
+    s->ops->begin_entry(s, q->now);
     if (commit && !open_complete_record(&prepared, s, key)) return check_can_log(s);
     struct buf done = buf_new(mem_temporary(s->config.mem));
     txn_record_encode_header(&done, &o->txn, TXN_DONE, key.number != 0);
     if (commit_ms != 0) buf_put_u64(&done, (uint64_t)commit_ms);
-    s->ops->begin_entry(s, q->now);
     if (commit) {
         if (!IS_MUTANT(s->config.mutant, time_ignores_resolved)) commit_clock_observe(s, commit_ms);
         emit_prepared_effects(s, &prepared, o->change, commit_ms);

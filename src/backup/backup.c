@@ -14,7 +14,6 @@
 
 #include <stdio.h>
 #include <string.h>
-#include <unistd.h>
 
 #include "backup/backup_dir.h"
 #include "backup/metadata.h"
@@ -60,12 +59,11 @@ struct backup_run {
 static void print_result_json(const struct backup_run *r)
 {
     const struct manifest *m = &r->manifest;
-    uint64_t keys = 0, bytes = 0;
-    struct buf doc = json_begin();
+    const struct manifest_shard sum = manifest_sum_shards(m);
+    struct buf doc = json_begin_object();
     char cluster[17], exception[EXCEPTION_TEXT_SIZE];
 
     snprintf(cluster, sizeof cluster, "%016llx", (unsigned long long)m->cluster.v);
-    json_open(&doc, NULL, '{');
     json_add_str(&doc, "cluster", cluster);
     json_add_int(&doc, "time", m->time_ms);
     if (completeness_has_exception(&m->completeness))
@@ -86,36 +84,29 @@ static void print_result_json(const struct backup_run *r)
         json_add_uint(&doc, "keys", s->n_keys);
         json_add_uint(&doc, "bytes", s->value_bytes);
         json_close(&doc, '}');
-        keys += s->n_keys;
-        bytes += s->value_bytes;
     }
     json_close(&doc, ']');
-    json_add_uint(&doc, "keys", keys);
-    json_add_uint(&doc, "bytes", bytes);
+    json_add_uint(&doc, "keys", sum.n_keys);
+    json_add_uint(&doc, "bytes", sum.value_bytes);
     json_add_bool(&doc, "has_users", m->users.len > 0);
     json_add_fixed(&doc, "seconds", 3, progress_elapsed_seconds(&r->progress));
-    json_close(&doc, '}');
-    json_print_line(stdout, &doc);
+    json_print_object(&doc);
 }
 
 static void print_summary(const struct backup_run *r, const char *what)
 {
     const struct manifest *m = &r->manifest;
-    uint64_t keys = 0, bytes = 0;
+    const struct manifest_shard sum = manifest_sum_shards(m);
     char size[UNIT_TEXT_MAX];
 
-    for (uint32_t i = 0; i < m->n_shards; i++) {
-        keys += m->shards[i].n_keys;
-        bytes += m->shards[i].value_bytes;
-    }
     printf("%s: %u keyspaces, %u shards, %llu keys with %s of values, in %.1f s\n", what,
-           m->n_keyspaces, m->n_shards, (unsigned long long)keys, format_human_size(bytes, size),
-           progress_elapsed_seconds(&r->progress));
+           m->n_keyspaces, m->n_shards, (unsigned long long)sum.n_keys,
+           format_human_size(sum.value_bytes, size), progress_elapsed_seconds(&r->progress));
 }
 
 static int print_result(struct backup_run *r, const char *what)
 {
-    progress_hide(&r->progress);
+    progress_hide();
     warn_about_backup_exception(&r->manifest.completeness);
     if (r->opts->json)
         print_result_json(r);
@@ -126,43 +117,14 @@ static int print_result(struct backup_run *r, const char *what)
 
 /* ---- --verify ---- */
 
-static bool verify_shard(struct backup_run *r, const struct manifest_shard *shard)
-{
-    struct shard_reader reader;
-    struct backup_record record;
-    uint64_t reported_offset = 0;
-    bool end = false;
-    bool ok = shard_reader_open(&reader, &r->dir, shard);
-
-    while (ok && !end) {
-        ok = shard_reader_next(&reader, &record, &end);
-        if (!ok || end) break;
-        progress_add(&r->progress, record.kind == BACKUP_KEY,
-                     reader.position.offset - reported_offset);
-        reported_offset = reader.position.offset;
-    }
-    shard_reader_close(&reader);
-    return ok;
-}
-
-static uint64_t total_file_bytes(const struct manifest *m)
-{
-    uint64_t size = 0;
-
-    for (uint32_t i = 0; i < m->n_shards; i++)
-        size += m->shards[i].file_bytes;
-    return size;
-}
-
 static int verify_backup(struct backup_run *r)
 {
     uint32_t n_corrupt = 0;
 
     if (!backup_dir_read_manifest(&r->dir, &r->manifest)) return print_problem("%s", r->dir.error);
-    r->progress = progress_begin("verified", 0, total_file_bytes(&r->manifest));
+    r->progress = progress_begin("verified", 0, manifest_sum_shards(&r->manifest).file_bytes);
     for (uint32_t i = 0; i < r->manifest.n_shards; i++) {
-        if (verify_shard(r, &r->manifest.shards[i])) continue;
-        progress_hide(&r->progress);
+        if (shard_file_verify(&r->dir, &r->manifest.shards[i], &r->progress)) continue;
         print_problem("%s", r->dir.error);
         n_corrupt++;
     }
@@ -213,28 +175,16 @@ enum step_result {
     STEP_FAILED /* A permanent failure, which was already printed. */
 };
 
-static enum step_result fail_permanently(struct backup_run *r, const char *text)
+static enum step_result fail_permanently(const char *text)
 {
-    progress_hide(&r->progress);
     print_problem("%s", text);
     return STEP_FAILED;
 }
 
-static enum step_result fail_temporarily(struct backup_run *r, const struct resp_value *reply)
+static enum step_result fail_temporarily(struct backup_run *r, struct bytes why)
 {
-    if (reply != NULL)
-        snprintf(r->download_link->error, sizeof r->download_link->error, "%.*s",
-                 BYTES_ARGS(reply->text));
+    link_fail(r->download_link, "%.*s", BYTES_ARGS(why));
     return STEP_RETRY;
-}
-
-static bool read_number_field(const struct resp_value *map, const char *name, uint64_t *out)
-{
-    const struct resp_value *v = value_map_get(map, name);
-
-    if (v == NULL || v->kind != VALUE_INTEGER || v->integer < 0) return false;
-    *out = (uint64_t)v->integer;
-    return true;
 }
 
 /* Parses the reply to BACKUP BEGIN, which gives the snapshot's log position, time and
@@ -243,29 +193,28 @@ static enum step_result parse_begin_reply(struct backup_run *r, const struct res
                                           struct manifest_shard *s)
 {
     const struct bytes version = row_get_text(map, "version");
-    uint64_t time, cluster;
+    const int64_t term = row_get_integer(map, "term"), index = row_get_integer(map, "index");
+    uint64_t cluster;
 
-    if (map->kind != VALUE_ARRAY || !read_number_field(map, "term", &s->term.v) ||
-        !read_number_field(map, "index", &s->index.v) || !read_number_field(map, "time", &time) ||
+    s->time_ms = row_get_integer(map, "time");
+    if (term < 0 || index < 0 || s->time_ms < 0 ||
         !hex_parse_number(row_get_text(map, "cluster"), 16, &cluster) || version.len == 0 ||
         version.len > MANIFEST_VERSION_MAX)
         return fail_permanently(
-            r, "unexpected reply to BACKUP; the server may run an incompatible version");
-    if (row_get_integer(map, "isolated") > 0 && ++r->n_isolated < r->link.n_servers) {
-        snprintf(r->download_link->error, sizeof r->download_link->error,
-                 "the replica cannot reach most of the other replicas");
-        return STEP_RETRY;
-    }
+            "unexpected reply to BACKUP; the server may run an incompatible version");
+    if (row_get_integer(map, "isolated") > 0 && ++r->n_isolated < r->link.n_servers)
+        return fail_temporarily(r, BYTES_OF("the replica cannot reach most of the other replicas"));
     if (!completeness_parse(row_get_text(map, "complete"), &r->shard_writes))
         r->shard_writes = (struct completeness){0};
-    s->time_ms = (int64_t)time;
+    s->term.v = (uint64_t)term;
+    s->index.v = (uint64_t)index;
     if (r->manifest.cluster.v == 0) {
         r->manifest.cluster.v = cluster;
         r->manifest.time_ms = s->time_ms;
         memcpy(r->manifest.version, version.at, version.len);
     }
     if (cluster != r->manifest.cluster.v)
-        return fail_permanently(r, "a server's address now belongs to a different cluster");
+        return fail_permanently("a server's address now belongs to a different cluster");
     return STEP_DONE;
 }
 
@@ -282,13 +231,13 @@ static enum step_result begin_shard_download(struct backup_run *r, struct manife
         if (reply == NULL) return STEP_RETRY;
         if (reply->kind != VALUE_ERROR) return parse_begin_reply(r, reply, s);
         if (is_transient_or_full_error(reply) || has_error_code(reply, "ERR no such shard;"))
-            return fail_temporarily(r, reply);
+            return fail_temporarily(r, reply->text);
         if (has_error_code(reply, "NOAUTH"))
-            return fail_permanently(r, "a shard's leader requires a password (NOAUTH); pass the "
-                                       "password with --password-file FILE");
+            return fail_permanently("a shard's leader requires a password (NOAUTH); pass the "
+                                    "password with --password-file FILE");
         if (!has_error_code(reply, "MOVED")) {
-            fail_temporarily(r, reply);
-            return fail_permanently(r, r->download_link->error);
+            fail_temporarily(r, reply->text);
+            return fail_permanently(r->download_link->error);
         }
         const uint8_t *space = memrchr(reply->text.at, ' ', reply->text.len);
         const struct bytes text = reply->text;
@@ -297,9 +246,7 @@ static enum step_result begin_shard_download(struct backup_run *r, struct manife
                                                                       text.len - address_offset}))
             return STEP_RETRY;
     }
-    snprintf(r->download_link->error, sizeof r->download_link->error,
-             "the servers disagree about the leader");
-    return STEP_RETRY;
+    return fail_temporarily(r, BYTES_OF("the servers disagree about the leader"));
 }
 
 /* The progress of one shard's download. */
@@ -338,44 +285,31 @@ static bool validate_received_piece(struct backup_run *r, struct shard_download 
     return true;
 }
 
-static bool send_backup_next(struct backup_run *r)
-{
-    if (resp_client_send_command(&r->download_link->client, COMMAND_WORDS("BACKUP", "NEXT")))
-        return true;
-    snprintf(r->download_link->error, sizeof r->download_link->error, "%s",
-             r->download_link->client.error);
-    return false;
-}
-
 static enum step_result receive_shard_data(struct backup_run *r, struct shard_download *download)
 {
-    const struct resp_value *reply;
+    const struct bytes next = BYTES_OF("*2\r\n$6\r\nBACKUP\r\n$4\r\nNEXT\r\n");
 
     for (int i = 0; i < PIPELINE_DEPTH; i++)
-        if (!send_backup_next(r)) return STEP_RETRY;
+        if (!link_send(r->download_link, next)) return STEP_RETRY;
     for (;;) {
-        if (!resp_client_receive(&r->download_link->client, &reply)) {
-            snprintf(r->download_link->error, sizeof r->download_link->error, "%s",
-                     r->download_link->client.error);
-            return STEP_RETRY;
-        }
-        if (reply->kind == VALUE_ERROR) return fail_temporarily(r, reply);
+        const struct resp_value *reply = link_receive(r->download_link);
+
+        if (reply == NULL) return STEP_RETRY;
+        if (reply->kind == VALUE_ERROR) return fail_temporarily(r, reply->text);
         if (reply->kind == VALUE_NULL) break;
         if (!validate_received_piece(r, download, reply->text))
-            return fail_permanently(r,
-                                    "the server sent corrupt backup data; please report this bug");
+            return fail_permanently("the server sent corrupt backup data; please report this bug");
         if (!shard_file_write(&r->dir, download->file, reply->text))
-            return fail_permanently(r, r->dir.error);
-        if (!send_backup_next(r)) return STEP_RETRY;
+            return fail_permanently(r->dir.error);
+        if (!link_send(r->download_link, next)) return STEP_RETRY;
         if (r->snapshots != NULL) snapshot_set_keep_alive(r->snapshots, r->download_link);
     }
     /* Up to PIPELINE_DEPTH BACKUP NEXT requests were pipelined, so some requested data past the end
      * of the shard. Read and discard their error replies. */
     for (int i = 1; i < PIPELINE_DEPTH; i++)
-        if (!resp_client_receive(&r->download_link->client, &reply)) return STEP_RETRY;
+        if (link_receive(r->download_link) == NULL) return STEP_RETRY;
     if (!download->reader.has_trailer)
-        return fail_permanently(r,
-                                "the server sent incomplete backup data; please report this bug");
+        return fail_permanently("the server sent incomplete backup data; please report this bug");
     download->shard->n_keys = download->reader.n_keys;
     download->shard->value_bytes = download->reader.bytes;
     download->shard->checksum = download->reader.prev_checksum;
@@ -408,10 +342,10 @@ static enum step_result try_download_shard(struct backup_run *r, struct manifest
         (!detect_keyspace_changes(r, r->download_link) || r->is_outdated))
         return STEP_RETRY;
     download.file = shard_file_create(&r->dir, shard->shard);
-    if (download.file == NULL) return fail_permanently(r, r->dir.error);
+    if (download.file == NULL) return fail_permanently(r->dir.error);
     step = receive_shard_data(r, &download);
     if (!shard_file_close(&r->dir, download.file, step == STEP_DONE) && step == STEP_DONE)
-        step = fail_permanently(r, r->dir.error);
+        step = fail_permanently(r->dir.error);
     buf_free(&download.in);
     if (step == STEP_DONE) add_shard_exception(r);
     /* Close the connection before a retry, because pipelined replies may still arrive. */
@@ -426,33 +360,21 @@ struct shard_set {
     uint32_t n;
 };
 
-static enum step_result download_snapshot_set(struct backup_run *r, struct snapshot_set *h,
-                                              const struct shard_set *set)
+/* Downloads the shards from the snapshots `h`, or each from its own snapshot if `h` is NULL. */
+static enum step_result download_shards(struct backup_run *r, struct snapshot_set *h,
+                                        const struct shard_set *set)
 {
     enum step_result step = STEP_DONE;
 
     r->snapshots = h;
     for (uint32_t i = 0; i < set->n && step == STEP_DONE; i++) {
-        r->download_link = snapshot_set_shard_link(h, i);
+        if (h != NULL) r->download_link = snapshot_set_shard_link(h, i);
         r->current = set->shards[i];
         step = try_download_shard(r, set->shards[i]);
-        if (step == STEP_RETRY)
-            snprintf(r->link.error, sizeof r->link.error, "%s", r->download_link->error);
+        if (step == STEP_RETRY) link_fail(&r->link, "%s", r->download_link->error);
     }
     r->download_link = &r->link;
     r->snapshots = NULL;
-    return step;
-}
-
-static enum step_result download_shards_separately(struct backup_run *r,
-                                                   const struct shard_set *set)
-{
-    enum step_result step = STEP_DONE;
-
-    for (uint32_t i = 0; i < set->n && step == STEP_DONE; i++) {
-        r->current = set->shards[i];
-        step = try_download_shard(r, set->shards[i]);
-    }
     return step;
 }
 
@@ -461,10 +383,10 @@ static enum step_result try_download_shard_set(struct backup_run *r, const struc
     struct snapshot_set h;
     enum step_result step = STEP_RETRY;
 
-    if (set->n == 1) return download_shards_separately(r, set);
+    if (set->n == 1) return download_shards(r, NULL, set);
     switch (snapshot_set_create(&h, &r->mem, &r->link, set->shards, set->n)) {
-    case SNAPSHOT_SET_CREATED: step = download_snapshot_set(r, &h, set); break;
-    case SNAPSHOT_SET_UNSUPPORTED: step = download_shards_separately(r, set); break;
+    case SNAPSHOT_SET_CREATED: step = download_shards(r, &h, set); break;
+    case SNAPSHOT_SET_UNSUPPORTED: step = download_shards(r, NULL, set); break;
     case SNAPSHOT_SET_FAILED: snprintf(r->link.error, sizeof r->link.error, "%s", h.error);
     }
     snapshot_set_free(&h);
@@ -488,13 +410,10 @@ static bool download_shard_set_with_retries(struct backup_run *r, const struct s
         if (!r->is_outdated) detect_shard_changes(r);
         if (r->is_outdated) return false;
         if (r->progress.bytes > before.bytes) {
-            progress_hide(&r->progress);
             if (set->n == 1)
-                fprintf(stderr, "sennit: restarting the backup of shard %u: %s\n", first->shard,
-                        r->link.error);
+                print_note("restarting the backup of shard %u: %s", first->shard, r->link.error);
             else
-                fprintf(stderr, "sennit: restarting the backup of all %u shards: %s\n", set->n,
-                        r->link.error);
+                print_note("restarting the backup of all %u shards: %s", set->n, r->link.error);
             retry = retry_begin(RETRY_TIMEOUT_MS, RETRY_PAUSE_MS);
         }
         r->progress.keys = before.keys;
@@ -502,10 +421,8 @@ static bool download_shard_set_with_retries(struct backup_run *r, const struct s
         if (strstr(r->link.error, "NOPERM ") != NULL || !retry_wait(&retry)) break;
         /* Retry through the next server, which may have newer information about the
          * leader. */
-        if (r->link.is_open) r->link.current = (r->link.current + 1) % r->link.n_servers;
-        link_close(&r->link);
+        if (r->link.is_open) link_avoid_server(&r->link);
     }
-    progress_hide(&r->progress);
     if (r->current == NULL)
         print_problem("cannot take snapshots of the shards: %s", r->link.error);
     else
@@ -515,11 +432,6 @@ static bool download_shard_set_with_retries(struct backup_run *r, const struct s
 }
 
 /* ---- the whole backup ---- */
-
-static bool is_keyspace_selected(const struct backup_options *opts, const char *name)
-{
-    return opts->keyspaces.n == 0 || arg_list_contains(&opts->keyspaces, name);
-}
 
 /* Returns whether a policy has MODE multi or MODE paxos. */
 static bool is_leaderless_mode(const char *policy)
@@ -550,7 +462,8 @@ static bool select_keyspaces(struct backup_run *r)
                                  "existing keyspaces",
                                  r->opts->keyspaces.items[i]);
     for (uint32_t k = 0; k < layout->n_keyspaces; k++) {
-        if (!is_keyspace_selected(r->opts, layout->keyspaces[k].name)) continue;
+        if (!arg_list_selects(&r->opts->keyspaces, bytes_of_str(layout->keyspaces[k].name)))
+            continue;
         if (r->opts->is_base && !is_leaderless_mode(layout->keyspaces[k].policy)) continue;
         const uint32_t at = r->manifest.n_keyspaces;
         manifest_add_keyspace(&r->manifest, bytes_of_str(layout->keyspaces[k].name),
@@ -619,7 +532,7 @@ static bool try_back_up_cluster(struct backup_run *r)
     if (!select_keyspaces(r)) return false;
     if (!tool_admit_manifest(r->opts->kind, &r->opts->region, &r->manifest)) return false;
     if (!download_all_shards(r)) return false;
-    progress_hide(&r->progress);
+    progress_hide();
     if ((!r->link.is_open && !link_reconnect(&r->link)) || !detect_keyspace_changes(r, &r->link))
         return print_failure("%s", r->link.error);
     if (r->is_outdated) return false;
@@ -637,8 +550,7 @@ static bool try_back_up_cluster(struct backup_run *r)
 /* Discards an outdated attempt, and reads the cluster's layout again. */
 static bool restart_backup(struct backup_run *r)
 {
-    progress_hide(&r->progress);
-    fputs("sennit: restarting the backup: the keyspaces or their shards have changed\n", stderr);
+    print_note("restarting the backup: the keyspaces or their shards have changed");
     if (!backup_dir_restart(&r->dir)) return print_failure("%s", r->dir.error);
     manifest_free(&r->manifest);
     manifest_free(&r->layout);
@@ -655,12 +567,10 @@ static bool back_up_until_layout_stable(struct backup_run *r)
 {
     for (int attempt = 1; !try_back_up_cluster(r); attempt++) {
         if (!r->is_outdated) return false;
-        if (attempt == ATTEMPTS_MAX) {
-            progress_hide(&r->progress);
+        if (attempt == ATTEMPTS_MAX)
             return print_failure("a keyspace was created, dropped or resharded during each of %d "
                                  "attempts; run the backup again",
                                  ATTEMPTS_MAX);
-        }
         if (!restart_backup(r)) return false;
     }
     return true;
@@ -717,32 +627,4 @@ int create_or_verify_backup(const struct backup_options *opts)
     manifest_free(&run.layout);
     manifest_free(&run.manifest);
     return code;
-}
-
-bool backup_create(const struct cli_target *target, const char *dir, enum move_kind kind,
-                   const struct file_region *region)
-{
-    const struct backup_options opts = {.target = *target,
-                                        .dir = dir,
-                                        .without_users = true,
-                                        .is_temporary = true,
-                                        .kind = kind,
-                                        .region = *region};
-
-    return create_or_verify_backup(&opts) == 0;
-}
-
-bool backup_create_base(const struct cli_target *target, const char *dir,
-                        const struct arg_list *keyspaces, bool without_users)
-{
-    const struct backup_options opts = {.target = *target,
-                                        .dir = dir,
-                                        .keyspaces = *keyspaces,
-                                        .without_users = without_users,
-                                        .is_temporary = true,
-                                        .is_base = true,
-                                        .kind = MOVE_BACKUP,
-                                        .region.ignores_regions = true};
-
-    return create_or_verify_backup(&opts) == 0;
 }

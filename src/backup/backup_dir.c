@@ -441,3 +441,21 @@ bool shard_reader_next(struct shard_reader *s, struct backup_record *out, bool *
         }
     }
 }
+
+bool shard_file_verify(struct backup_dir *d, const struct manifest_shard *shard,
+                       struct progress_line *progress)
+{
+    struct shard_reader s;
+    struct backup_record record;
+    bool end = false, ok = shard_reader_open(&s, d, shard);
+
+    while (ok && !end) {
+        const uint64_t offset = s.position.offset;
+
+        ok = shard_reader_next(&s, &record, &end);
+        if (ok && !end)
+            progress_add(progress, record.kind == BACKUP_KEY, s.position.offset - offset);
+    }
+    shard_reader_close(&s);
+    return ok;
+}

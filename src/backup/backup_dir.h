@@ -17,6 +17,7 @@
 #include "backup/objects/object_store.h"
 #include "data/backup_format.h"
 #include "libclient/manifest.h"
+#include "libclient/output/progress.h"
 
 enum { BACKUP_DIR_ERROR_MAX = OBJECT_ERROR_MAX };
 
@@ -111,5 +112,8 @@ void shard_reader_close(struct shard_reader *s);
 /* Reads and verifies the next record, or sets *end if no record is left. The first and
  * last records are also compared with the manifest. Returns false on failure. */
 MUST_USE bool shard_reader_next(struct shard_reader *s, struct backup_record *out, bool *end);
+/* Reads and verifies a whole shard file. Returns false and sets d->error on failure. */
+MUST_USE bool shard_file_verify(struct backup_dir *d, const struct manifest_shard *shard,
+                                struct progress_line *progress);
 /* Moves the reader to a position saved earlier from `s->position`. Returns false on failure. */
 MUST_USE bool shard_reader_seek(struct shard_reader *s, const struct shard_file_position *position);

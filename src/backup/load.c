@@ -2,10 +2,10 @@
 /* Turns the records of a backup's shard file into calls of the loader. */
 #include "backup/load.h"
 
-#include "backup/key_loader/attempt.h"
 #include "base/glob/glob.h"
 #include "base/minmax.h"
 #include "data/rdb/dump.h"
+#include "libclient/report.h"
 
 /* A value that is stored as a series of PIECE records. */
 struct piecewise_value {
@@ -61,8 +61,7 @@ bool backup_load_next_record(struct backup_loader *b, enum backup_kind kind,
 {
     bool end;
 
-    if (!shard_reader_next(&b->reader, out, &end))
-        return load_report_error(&b->load, b->dir->error);
+    if (!shard_reader_next(&b->reader, out, &end)) return print_failure("%s", b->dir->error);
     /* The backup file was verified before loading, so the record must be valid. */
     check(!end && out->kind == kind);
     return true;
@@ -79,7 +78,7 @@ static bool read_value_pieces(void *source, load_chunk_fn *on_piece, void *conte
     bool ok = true;
 
     if (b->reader.position.offset != p->start.offset && !shard_reader_seek(&b->reader, &p->start))
-        return load_report_error(&b->load, b->dir->error);
+        return print_failure("%s", b->dir->error);
     for (uint64_t at = 0; at < p->length; at += piece.value.len) {
         ok = backup_load_next_record(b, BACKUP_PIECE, &piece);
         if (!ok) break;
@@ -197,10 +196,10 @@ bool backup_load_shard(struct backup_loader *b, const struct manifest_shard *sha
     struct backup_record record;
     uint64_t reported_offset = 0;
     bool end = false;
-    bool ok = shard_reader_open(&b->reader, b->dir, shard) || load_report_error(l, b->dir->error);
+    bool ok = shard_reader_open(&b->reader, b->dir, shard) || print_failure("%s", b->dir->error);
 
     while (ok) {
-        ok = shard_reader_next(&b->reader, &record, &end) || load_report_error(l, b->dir->error);
+        ok = shard_reader_next(&b->reader, &record, &end) || print_failure("%s", b->dir->error);
         if (!ok || end) break;
         const bool is_key = record.kind == BACKUP_KEY || record.kind == BACKUP_SIBLINGS;
         if (record.kind == BACKUP_PART) part = record.part;
@@ -214,7 +213,7 @@ bool backup_load_shard(struct backup_loader *b, const struct manifest_shard *sha
         if (record.kind == BACKUP_KEY)
             ok = backup_read_collection_pieces(&b->reader, &record, &pieces)
                      ? load_key_record(b, &record, part)
-                     : load_report_error(l, b->dir->error);
+                     : print_failure("%s", b->dir->error);
         progress_add(l->progress, is_key && part.n_before == 0,
                      b->reader.position.offset - reported_offset);
         if (is_key) part = (struct backup_key_part){0};

@@ -3,11 +3,11 @@
 #include "backup/log_end.h"
 
 #include <stdio.h>
-#include <stdlib.h>
 #include <string.h>
 
 #include "base/hash.h"
 #include "base/hex.h"
+#include "base/text.h"
 #include "host/os/memory.h"
 
 enum { KEY_TEXT_MAX = CONFIG_NAME_MAX + 16, TOKEN_FORMAT = 1 };
@@ -18,16 +18,13 @@ enum { KEY_TEXT_MAX = CONFIG_NAME_MAX + 16, TOKEN_FORMAT = 1 };
 static void make_key_in_shard(const struct resp_value *row, const char *prefix,
                               char key[KEY_TEXT_MAX])
 {
-    const struct bytes range = row_get_text(row, "slots");
-    char text[24], *dash;
+    struct manifest_shard shard = {0};
 
-    snprintf(text, sizeof text, "%.*s", BYTES_ARGS(range));
-    const unsigned long first = strtoul(text, &dash, 10);
-    const unsigned long last = *dash == '-' ? strtoul(dash + 1, NULL, 10) : first;
+    if (!manifest_parse_slot_range(row_get_text(row, "slots"), &shard)) shard.slot_last = 0;
     for (unsigned tag = 0; tag < 110000; tag++) {
         snprintf(key, KEY_TEXT_MAX, "%s{%u}", prefix, tag);
         const uint16_t slot = key_slot(bytes_of_str(key));
-        if (slot >= first && slot <= last) return;
+        if (slot >= shard.slot_first && slot <= shard.slot_last) return;
     }
 }
 
@@ -57,9 +54,7 @@ static bool query_session_index(struct cluster_link *link, int64_t shard, int64_
     const bool found = hex_decode(value_text(reply), &token) &&
                        decode_session_token(buf_bytes(&token), shard, index);
     buf_free(&token);
-    if (!found)
-        snprintf(link->error, sizeof link->error, "SESSION TOKEN has no position for the shard");
-    return found;
+    return found || link_fail(link, "SESSION TOKEN has no position for the shard");
 }
 
 /* Sets *database to the number of a keyspace's database, or to -1 if the keyspace has no
@@ -77,11 +72,10 @@ static bool query_database_number(struct cluster_link *link, const char *keyspac
 bool query_leader_last_index(struct cluster_link *link, const struct resp_value *row,
                              int64_t *index)
 {
-    const struct bytes keyspace = row_get_text(row, "keyspace");
     char name[CONFIG_NAME_MAX + 1], prefix[CONFIG_NAME_MAX + 2] = "", key[KEY_TEXT_MAX];
     int64_t database;
 
-    snprintf(name, sizeof name, "%.*s", BYTES_ARGS(keyspace));
+    copy_to_str(name, sizeof name, row_get_text(row, "keyspace"));
     if (!query_database_number(link, name, &database)) return false;
     if (database < 0 && strcmp(name, "default") != 0) {
         /* A keyspace without a database number is selected by its key prefix, within the

@@ -26,7 +26,6 @@ backup_sources = files(
     'archive/segment_record.c',
     'archive/source.c',
     'archive/spans.c',
-    'archive/timestamp.c',
     'archive/verify/catalog_comparison.c',
     'archive/verify/key_digests.c',
     'archive/verify/pacer.c',

@@ -3,8 +3,6 @@
  * errors. */
 #include "backup/metadata.h"
 
-#include <stdio.h>
-
 #include "libclient/report.h"
 
 enum {
@@ -25,14 +23,8 @@ static const struct resp_value *call_once(struct cluster_link *l, struct mem *me
 
     if (!l->is_open && !link_reconnect(l)) return NULL;
     resp_encode_command(&request, words, n);
-    if (!resp_client_send(&l->client, buf_bytes(&request)) ||
-        !resp_client_receive(&l->client, &reply)) {
-        snprintf(l->error, sizeof l->error, "%s", l->client.error);
-        link_close(l);
-        reply = NULL;
-    } else if (reply->kind == VALUE_ERROR) {
-        snprintf(l->error, sizeof l->error, "%.*s", BYTES_ARGS(reply->text));
-    }
+    if (link_send(l, buf_bytes(&request))) reply = link_receive(l);
+    if (reply != NULL && reply->kind == VALUE_ERROR) link_fail(l, "%.*s", BYTES_ARGS(reply->text));
     buf_free(&request);
     return reply;
 }

@@ -2,12 +2,12 @@
 /* Restores a key with siblings, which are the concurrently written values that a MODE multi
  * keyspace has kept. Each value is added with VSET. The values are strings, or the DUMP payloads of
  * whole JSON documents. */
-#include <stdio.h>
 
+#include "data/multi/siblings.h"
 #include "backup/key_loader/attempt.h"
 #include "backup/load.h"
 #include "data/json/rdb/rdb.h"
-#include "data/multi/siblings.h"
+#include "libclient/report.h"
 
 struct key_siblings {
     struct backup_loader *backup;
@@ -107,9 +107,8 @@ static enum attempt_result handle_sibling_error(struct key_loader *l,
     char text[LOAD_KEY_TEXT_MAX];
 
     if (!has_error_code(reply, "ERR")) return load_handle_error_reply(l, reply, b->key);
-    progress_hide(l->progress);
-    fprintf(stderr, "sennit: key '%s': not all of its %llu sibling values were restored: %.*s\n",
-            load_format_key(b->key, text), (unsigned long long)b->n, BYTES_ARGS(reply->text));
+    print_note("key '%s': not all of its %llu sibling values were restored: %.*s",
+               load_format_key(b->key, text), (unsigned long long)b->n, BYTES_ARGS(reply->text));
     l->counts->conflicts++;
     return ATTEMPT_DONE;
 }
@@ -118,46 +117,38 @@ static void report_removed_siblings(struct key_loader *l, const struct key_sibli
 {
     char text[LOAD_KEY_TEXT_MAX];
 
-    progress_hide(l->progress);
-    fprintf(stderr,
-            "sennit: key '%s': only the latest %llu of its %llu sibling values were restored: a "
-            "restore writes at most 512 MB per key\n",
-            load_format_key(b->key, text), (unsigned long long)b->n,
-            (unsigned long long)b->n + b->n_removed);
+    print_note("key '%s': only the latest %llu of its %llu sibling values were restored: a restore "
+               "writes at most 512 MB per key",
+               load_format_key(b->key, text), (unsigned long long)b->n,
+               (unsigned long long)b->n + b->n_removed);
     l->counts->conflicts++;
 }
 
 /* Appends the command that replaces the key with its first sibling. */
 static void encode_replacement(struct reply *out, const struct key_siblings *b)
 {
-    const bool is_document = b->type == ITEM_JSON;
-
-    reply_array(out, is_document ? 5 : 3);
-    reply_bulk_str(out, is_document ? "RESTORE" : "SET");
-    reply_bulk(out, b->key);
-    if (is_document) reply_bulk_str(out, "0");
-    reply_bulk(out, sibling_value(b, 0));
-    if (is_document) reply_bulk_str(out, "REPLACE");
+    if (b->type == ITEM_JSON)
+        resp_encode_command(out->out, WORDS(BYTES_OF("RESTORE"), b->key, BYTES_OF("0"),
+                                            sibling_value(b, 0), BYTES_OF("REPLACE")));
+    else
+        resp_encode_command(out->out, WORDS(BYTES_OF("SET"), b->key, sibling_value(b, 0)));
 }
 
 /* VSET replaces the values that its context argument names. The context is empty, so the value
  * becomes a sibling of the existing ones. */
 static void encode_vset(struct reply *out, const struct key_siblings *b, uint64_t i)
 {
-    reply_array(out, b->type == ITEM_JSON ? 5 : 4);
-    reply_bulk_str(out, "VSET");
-    reply_bulk(out, b->key);
-    reply_bulk_str(out, "");
-    reply_bulk(out, sibling_text(b, i));
-    if (b->type == ITEM_JSON) reply_bulk_str(out, "$");
+    const struct bytes args[] = {BYTES_OF("VSET"), b->key, BYTES_OF(""), sibling_text(b, i),
+                                 BYTES_OF("$")};
+
+    resp_encode_command(out->out, args, b->type == ITEM_JSON ? 5 : 4);
 }
 
 static void encode_vget(struct reply *out, const struct key_siblings *b)
 {
-    reply_array(out, b->type == ITEM_JSON ? 3 : 2);
-    reply_bulk_str(out, "VGET");
-    reply_bulk(out, b->key);
-    if (b->type == ITEM_JSON) reply_bulk_str(out, "$");
+    const struct bytes args[] = {BYTES_OF("VGET"), b->key, BYTES_OF("$")};
+
+    resp_encode_command(out->out, args, b->type == ITEM_JSON ? 3 : 2);
 }
 
 /* Writes a key's concurrent values (siblings) from index `first` onwards, then sets the
@@ -208,12 +199,9 @@ static enum attempt_result restore_latest_sibling(struct key_loader *l,
     char text[LOAD_KEY_TEXT_MAX];
 
     if (!b->backup->has_warned_of_siblings) {
-        progress_hide(l->progress);
-        fprintf(stderr,
-                "sennit: key '%s' has %llu sibling values, but its keyspace keeps only "
-                "one; restoring the latest value of this key and of all other keys with "
-                "siblings\n",
-                load_format_key(b->key, text), (unsigned long long)b->n);
+        print_note("key '%s' has %llu sibling values, but its keyspace keeps only one; restoring "
+                   "the latest value of this key and of all other keys with siblings",
+                   load_format_key(b->key, text), (unsigned long long)b->n);
     }
     b->backup->has_warned_of_siblings = true;
     return load_small_value(l, &key, sibling_value(b, b->n - 1)) ? ATTEMPT_DONE : ATTEMPT_FAILED;

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Runs the BACKUP HOLD and BACKUP FIX rounds that snapshot_set.h describes. */
 #include "backup/snapshot_set.h"
+#include "base/text.h"
 
 #include <stdio.h>
 #include <string.h>
@@ -23,31 +24,6 @@ static void encode_backup_hold(struct buf *out, struct manifest_shard *const *sh
         const int len = snprintf(number, sizeof number, "%u", shards[i]->shard);
         buf_putf(out, "$%d\r\n%s\r\n", len, number);
     }
-}
-
-/* Sends a command, or closes the link and returns false if the server is unreachable. For
- * BACKUP HOLD that is not fatal, because other servers may now lead the shards. */
-static bool send_to_server(struct snapshot_set *h, struct cluster_link *l, struct bytes command)
-{
-    if (l->is_open && resp_client_send(&l->client, command)) return true;
-    if (l->is_open) snprintf(h->error, sizeof h->error, "%s", l->client.error);
-    link_close(l);
-    return false;
-}
-
-static const struct resp_value *receive_from_server(struct snapshot_set *h, struct cluster_link *l)
-{
-    const struct resp_value *reply = NULL;
-
-    if (l->is_open && resp_client_receive(&l->client, &reply)) return reply;
-    if (l->is_open) snprintf(h->error, sizeof h->error, "%s", l->client.error);
-    link_close(l);
-    return NULL;
-}
-
-static void set_error_from_reply(struct snapshot_set *h, const struct resp_value *reply)
-{
-    snprintf(h->error, sizeof h->error, "%.*s", BYTES_ARGS(reply->text));
 }
 
 /* Records that the server on connection number `link` leads each shard that its reply to
@@ -79,16 +55,17 @@ static enum snapshot_set_result run_backup_hold_round(struct snapshot_set *h,
 
     encode_backup_hold(&command, shards, h->n_shards);
     for (uint32_t i = 0; i < h->n_links; i++)
-        (void)send_to_server(h, &h->links[i], buf_bytes(&command));
+        (void)link_send(&h->links[i], buf_bytes(&command));
     buf_free(&command);
     for (uint32_t i = 0; i < h->n_links; i++) {
-        const struct resp_value *reply = receive_from_server(h, &h->links[i]);
+        const struct resp_value *reply = link_receive(&h->links[i]);
+
         if (reply == NULL) continue;
         if (reply->kind != VALUE_ERROR) {
             record_shard_leaders(h, i, reply, shards);
             continue;
         }
-        set_error_from_reply(h, reply);
+        copy_to_str(h->error, sizeof h->error, reply->text);
         if (strstr(h->error, "unknown subcommand") != NULL) return SNAPSHOT_SET_UNSUPPORTED;
         result = SNAPSHOT_SET_FAILED;
     }
@@ -115,13 +92,14 @@ static enum snapshot_set_result run_backup_fix_round(struct snapshot_set *h)
     for (uint32_t i = 0; i < h->n_links; i++)
         if (!server_leads_any_shard(h, i))
             link_close(&h->links[i]);
-        else if (!send_to_server(h, &h->links[i], BYTES_OF(text)))
-            result = SNAPSHOT_SET_FAILED;
+        else
+            (void)link_send(&h->links[i], BYTES_OF(text));
     for (uint32_t i = 0; i < h->n_links; i++) {
-        if (!h->links[i].is_open) continue;
-        const struct resp_value *reply = receive_from_server(h, &h->links[i]);
+        if (!server_leads_any_shard(h, i)) continue;
+        const struct resp_value *reply = link_receive(&h->links[i]);
         if (reply != NULL && reply->kind != VALUE_ERROR) continue;
-        if (reply != NULL) set_error_from_reply(h, reply);
+        copy_to_str(h->error, sizeof h->error,
+                    reply != NULL ? reply->text : bytes_of_str(h->links[i].error));
         result = SNAPSHOT_SET_FAILED;
     }
     return result;
@@ -141,8 +119,6 @@ enum snapshot_set_result snapshot_set_create(struct snapshot_set *h, struct mem 
         h->links[i].timeout_ms = CONNECT_TIMEOUT_MS;
         if (link_connect_by_index(&h->links[i], i))
             h->links[i].client.timeout_ms = cluster_link->timeout_ms;
-        else
-            snprintf(h->error, sizeof h->error, "%s", h->links[i].error);
     }
     h->keep_alive_sent_ms = clock_ms();
     const enum snapshot_set_result result = run_backup_hold_round(h, shards);

@@ -2,6 +2,7 @@
 /* A list of names from the command line, such as the values of --keyspace. */
 #pragma once
 
+#include "base/bytes.h"
 #include <stdbool.h>
 #include <string.h>
 
@@ -19,4 +20,12 @@ static inline bool arg_list_contains(const struct arg_list *list, const char *ar
     for (int i = 0; i < list->n; i++)
         if (strcmp(list->items[i], arg) == 0) return true;
     return false;
+}
+
+/* Returns whether the list is empty, which selects everything, or contains `name`. */
+static inline bool arg_list_selects(const struct arg_list *list, struct bytes name)
+{
+    for (int i = 0; i < list->n; i++)
+        if (bytes_equal_str(name, list->items[i])) return true;
+    return list->n == 0;
 }

@@ -3,13 +3,15 @@
  * of keyspaces and shards. */
 #include "libclient/cluster_link.h"
 
-#include <ctype.h>
+#include <stdarg.h>
 #include <stdio.h>
 #include <string.h>
 
 #include "base/hash.h"
 #include "base/hex.h"
+#include "base/minmax.h"
 #include "libclient/job_mode.h"
+#include "libclient/reply_text.h"
 #include "meta/option.h"
 
 /* ---- connecting ---- */
@@ -61,6 +63,24 @@ void link_close(struct cluster_link *l)
 {
     if (l->is_open) resp_client_close(&l->client);
     l->is_open = false;
+}
+
+void link_avoid_server(struct cluster_link *l)
+{
+    link_close(l);
+    l->current = (l->current + 1) % l->n_servers;
+}
+
+bool link_fail(struct cluster_link *l, const char *format, ...)
+{
+    char text[sizeof l->error];
+    va_list args;
+
+    va_start(args, format);
+    vsnprintf(text, sizeof text, format, args);
+    va_end(args);
+    memcpy(l->error, text, sizeof text);
+    return false;
 }
 
 /* Identifies this connection as the sennit CLI. A server then accepts CLUSTER commands
@@ -196,10 +216,7 @@ bool link_connect_by_address(struct cluster_link *l, struct bytes address)
 {
     struct endpoint e;
 
-    if (!endpoint_parse(address, &e)) {
-        snprintf(l->error, sizeof l->error, "a server returned an invalid address");
-        return false;
-    }
+    if (!endpoint_parse(address, &e)) return link_fail(l, "a server returned an invalid address");
     return link_connect_by_index(l, find_or_add_server(l, &e));
 }
 
@@ -221,23 +238,37 @@ const struct resp_value *link_call_checked(struct cluster_link *l, int n, const 
 
     if (reply == NULL || reply->kind != VALUE_ERROR) return reply;
     l->is_denied = has_error_code(reply, "NOAUTH") || has_error_code(reply, "NOPERM");
-    if (has_error_code(reply, "NOAUTH")) {
-        snprintf(l->error, sizeof l->error,
-                 "the server requires a password (NOAUTH); see --password-file and "
-                 "--user");
-        return NULL;
-    }
-    snprintf(l->error, sizeof l->error, "%s: %.*s", args[0], BYTES_ARGS(reply->text));
+    if (has_error_code(reply, "NOAUTH"))
+        link_fail(l, "the server requires a password (NOAUTH); see --password-file and --user");
+    else
+        link_fail(l, "%s: %.*s", args[0], BYTES_ARGS(reply->text));
     return NULL;
+}
+
+static bool close_on_error(struct cluster_link *l)
+{
+    link_close(l);
+    return link_fail(l, "%s", l->client.error);
+}
+
+bool link_send(struct cluster_link *l, struct bytes commands)
+{
+    return l->is_open && (resp_client_send(&l->client, commands) || close_on_error(l));
+}
+
+const struct resp_value *link_receive(struct cluster_link *l)
+{
+    const struct resp_value *reply = NULL;
+
+    if (l->is_open && !resp_client_receive(&l->client, &reply)) close_on_error(l);
+    return reply;
 }
 
 /* ---- reading the keyspaces and shards ---- */
 
 static bool set_unexpected_reply_error(struct cluster_link *l, const char *what)
 {
-    snprintf(l->error, sizeof l->error,
-             "unexpected reply to %s; the server may run an incompatible version", what);
-    return false;
+    return link_fail(l, "unexpected reply to %s; the server may run an incompatible version", what);
 }
 
 /* Converts a KEYSPACE INFO reply to the options of KEYSPACE CREATE, such as "MODE raft
@@ -265,10 +296,8 @@ bool policy_from_keyspace_info(const struct resp_value *info, struct buf *out)
 /* Records that the layout is changing because of the keyspace `name`. Returns false. */
 static bool set_layout_changing_error(struct cluster_link *l, struct bytes name)
 {
-    snprintf(l->error, sizeof l->error, "keyspace %.*s is being created or dropped; try again",
-             BYTES_ARGS(name));
     l->is_layout_changing = true;
-    return false;
+    return link_fail(l, "keyspace %.*s is being created or dropped; try again", BYTES_ARGS(name));
 }
 
 /* Returns whether `info`, the result of link_call_checked() for KEYSPACE INFO, describes an active
@@ -359,11 +388,9 @@ static bool covers_all_slots(struct cluster_link *l, const struct manifest *m)
             if (m->shards[i].keyspace == k)
                 slots += m->shards[i].slot_last - m->shards[i].slot_first + 1;
         if (slots == SLOTS) continue;
-        snprintf(l->error, sizeof l->error,
-                 "the server did not list all shards of keyspace %s; try again",
-                 m->keyspaces[k].name);
         l->is_layout_changing = true;
-        return false;
+        return link_fail(l, "the server did not list all shards of keyspace %s; try again",
+                         m->keyspaces[k].name);
     }
     return true;
 }
@@ -398,14 +425,7 @@ bool link_fetch_layout(struct cluster_link *l, struct mem *mem, struct manifest 
 
 int link_fetch_feature_level(struct cluster_link *link)
 {
-    static const char field[] = "\ncluster_feature_level:";
-    const struct resp_value *info = link_call_checked(link, COMMAND_WORDS("INFO", "cluster"));
-    const struct bytes text = info != NULL ? value_text(info) : BYTES_OF("");
-    const uint8_t *at = text.len > 0 ? memmem(text.at, text.len, field, sizeof field - 1) : NULL;
-    int level = 0;
+    const struct bytes info = value_text(link_call_checked(link, COMMAND_WORDS("INFO", "cluster")));
 
-    if (at == NULL) return 0;
-    for (at += sizeof field - 1; at < text.at + text.len && isdigit(*at) && level < 1000; at++)
-        level = level * 10 + (*at - '0');
-    return level;
+    return (int)min_u64(parse_number_or_zero(info_get(info, "cluster_feature_level")), INT16_MAX);
 }

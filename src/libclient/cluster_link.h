@@ -75,6 +75,10 @@ bool link_enable_import(struct cluster_link *l);
 void link_add_servers(struct cluster_link *l, struct bytes nodes);
 /* Closes the connection, if open. The link keeps its known servers. */
 void link_close(struct cluster_link *l);
+/* Closes the connection, so that the next one goes to another server. */
+void link_avoid_server(struct cluster_link *l);
+/* Sets `error`, into which the arguments may point. Returns false. */
+PRINTF_LIKE(2, 3) bool link_fail(struct cluster_link *l, const char *format, ...);
 /* Reconnects to the most recent server or, failing that, to each other known server in
  * order. Returns false if no server accepts the connection. */
 MUST_USE bool link_reconnect(struct cluster_link *l);
@@ -89,6 +93,9 @@ const struct resp_value *link_call(struct cluster_link *l, int n, const char *co
 /* Works like link_call(), but also returns NULL for an error reply. In that case the
  * connection stays open and `error` has the server's text. */
 const struct resp_value *link_call_checked(struct cluster_link *l, int n, const char *const *args);
+/* These two functions send encoded commands, and wait for the next reply. They return false or NULL if the link is closed. If the connection fails, they close it and set `error`. */
+bool link_send(struct cluster_link *l, struct bytes commands);
+const struct resp_value *link_receive(struct cluster_link *l);
 /* Returns the cluster's feature level, or 0 if the server does not report it in INFO. */
 int link_fetch_feature_level(struct cluster_link *link);
 /* Fills *out with the cluster's keyspaces, policies, shards and key counts, from KEYSPACE

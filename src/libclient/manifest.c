@@ -2,6 +2,8 @@
 /* Builds, prints and parses backup manifests; manifest.h defines the format. */
 #include "libclient/manifest.h"
 
+#include <inttypes.h>
+
 #include "base/hash.h"
 #include "base/hex.h"
 #include "base/text.h"
@@ -26,9 +28,13 @@ void manifest_free(struct manifest *m)
     *m = manifest_new(m->mem);
 }
 
-static uint32_t next_capacity(uint32_t cap)
+/* Returns `array`, enlarged if its `n` items fill its capacity *cap. */
+static void *reserve_item(struct mem *mem, void *array, size_t item_bytes, uint32_t n,
+                          uint32_t *cap)
 {
-    return cap == 0 ? 8 : cap * 2;
+    if (n < *cap) return array;
+    *cap = n == 0 ? 8 : n * 2;
+    return mem_resize(mem, array, n * item_bytes, *cap * item_bytes);
 }
 
 static char *copy_to_c_string(struct manifest *m, struct bytes text)
@@ -48,12 +54,8 @@ void manifest_set_policy(struct manifest *m, struct manifest_keyspace_entry *k, 
 struct manifest_keyspace_entry *manifest_add_keyspace(struct manifest *m, struct bytes name,
                                                       struct bytes policy)
 {
-    if (m->n_keyspaces == m->keyspaces_cap) {
-        const uint32_t cap = next_capacity(m->keyspaces_cap);
-        m->keyspaces = mem_resize(m->mem, m->keyspaces, m->keyspaces_cap * sizeof *m->keyspaces,
-                                  cap * sizeof *m->keyspaces);
-        m->keyspaces_cap = cap;
-    }
+    m->keyspaces = reserve_item(m->mem, m->keyspaces, sizeof *m->keyspaces, m->n_keyspaces,
+                                &m->keyspaces_cap);
     struct manifest_keyspace_entry *k = &m->keyspaces[m->n_keyspaces++];
     *k = (struct manifest_keyspace_entry){.policy = copy_to_c_string(m, policy)};
     memcpy(k->name, name.at, name.len);
@@ -62,12 +64,7 @@ struct manifest_keyspace_entry *manifest_add_keyspace(struct manifest *m, struct
 
 struct manifest_shard *manifest_add_shard(struct manifest *m)
 {
-    if (m->n_shards == m->shards_cap) {
-        const uint32_t cap = next_capacity(m->shards_cap);
-        m->shards = mem_resize(m->mem, m->shards, m->shards_cap * sizeof *m->shards,
-                               cap * sizeof *m->shards);
-        m->shards_cap = cap;
-    }
+    m->shards = reserve_item(m->mem, m->shards, sizeof *m->shards, m->n_shards, &m->shards_cap);
     struct manifest_shard *s = &m->shards[m->n_shards++];
     *s = (struct manifest_shard){0};
     return s;
@@ -101,6 +98,28 @@ bool manifest_keyspace_has_prefix(const struct manifest_keyspace_entry *k)
            strcmp(k->name, "default") != 0;
 }
 
+unsigned manifest_keyspace_database(const struct manifest *m,
+                                    const struct manifest_keyspace_entry *k)
+{
+    const uint32_t at = manifest_find_keyspace(m, BYTES_OF("default"));
+    int64_t n;
+
+    if (manifest_keyspace_has_prefix(k) && at < m->n_keyspaces) k = &m->keyspaces[at];
+    return parse_i64(manifest_policy_option(k->policy, "DATABASE"), &n) ? (unsigned)n : 0;
+}
+
+struct manifest_shard manifest_sum_shards(const struct manifest *m)
+{
+    struct manifest_shard sum = {0};
+
+    for (uint32_t i = 0; i < m->n_shards; i++) {
+        sum.n_keys += m->shards[i].n_keys;
+        sum.value_bytes += m->shards[i].value_bytes;
+        sum.file_bytes += m->shards[i].file_bytes;
+    }
+    return sum;
+}
+
 struct bytes manifest_key_prefix(struct bytes key)
 {
     const size_t brace_len = key.len > 0 && key.at[0] == '{';
@@ -114,19 +133,15 @@ struct bytes manifest_key_prefix(struct bytes key)
 
 /* ---- writing ---- */
 
-static unsigned long long to_ull(uint64_t v)
-{
-    return v;
-}
-
 static void append_shard_line(const struct manifest *m, const struct manifest_shard *s,
                               struct buf *out)
 {
-    buf_putf(out, "shard %u keyspace %s slots %u-%u epoch %u term %llu index %llu ", s->shard,
-             m->keyspaces[s->keyspace].name, s->slot_first, s->slot_last, term_epoch(s->term),
-             to_ull(term_number(s->term)), to_ull(s->index.v));
-    buf_putf(out, "time %lld keys %llu bytes %llu size %llu xxh3 %016llx\n", (long long)s->time_ms,
-             to_ull(s->n_keys), to_ull(s->value_bytes), to_ull(s->file_bytes), to_ull(s->checksum));
+    buf_putf(out, "shard %u keyspace %s slots %u-%u epoch %u term %" PRIu64 " index %" PRIu64,
+             s->shard, m->keyspaces[s->keyspace].name, s->slot_first, s->slot_last,
+             term_epoch(s->term), term_number(s->term), s->index.v);
+    buf_putf(out, " time %" PRId64 " keys %" PRIu64 " bytes %" PRIu64, s->time_ms, s->n_keys,
+             s->value_bytes);
+    buf_putf(out, " size %" PRIu64 " xxh3 %016" PRIx64 "\n", s->file_bytes, s->checksum);
 }
 
 /* Returns the oldest format that can express the manifest. */
@@ -153,8 +168,8 @@ void manifest_encode(const struct manifest *m, struct buf *out)
     char text[COMPLETENESS_TEXT_SIZE];
 
     buf_putf(out, "sennit-backup %u\n", required_format_version(m));
-    buf_putf(out, "cluster %016llx version %s time %lld\n", to_ull(m->cluster.v), m->version,
-             (long long)m->time_ms);
+    buf_putf(out, "cluster %016" PRIx64 " version %s time %" PRId64 "\n", m->cluster.v, m->version,
+             m->time_ms);
     if (completeness_has_exception(&m->completeness))
         buf_putf(out, "complete %s\n",
                  (const char *)completeness_format(&m->completeness, text).at);
@@ -165,7 +180,7 @@ void manifest_encode(const struct manifest *m, struct buf *out)
     append_payload_line("functions", &m->functions, out);
     append_payload_line("users", &m->users, out);
     const struct bytes all = {out->at + begin, out->len - begin};
-    buf_putf(out, "end xxh3 %016llx\n", to_ull(hash64(all)));
+    buf_putf(out, "end xxh3 %016" PRIx64 "\n", hash64(all));
 }
 
 /* ---- reading ---- */

@@ -92,6 +92,11 @@ struct bytes manifest_policy_option(const char *policy, const char *option);
 /* Returns whether keyspace `k` holds the keys that start with its name, unlike `default`
  * and the keyspace of a numbered database. */
 bool manifest_keyspace_has_prefix(const struct manifest_keyspace_entry *k);
+/* Returns the number of the database that has the keys of `k` in a cluster with the layout `m`. */
+unsigned manifest_keyspace_database(const struct manifest *m,
+                                    const struct manifest_keyspace_entry *k);
+/* Returns the sums of `n_keys`, `value_bytes` and `file_bytes` over all shards. */
+struct manifest_shard manifest_sum_shards(const struct manifest *m);
 /* Returns the text before the first ':' of `key`, which selects the keyspace with that
  * name if one exists. Returns an empty text if the key has no such prefix. */
 struct bytes manifest_key_prefix(struct bytes key);

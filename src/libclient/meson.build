@@ -11,6 +11,7 @@ libclient_sources = files(
     'output/json_print.c',
     'output/progress.c',
     'output/text_table.c',
+    'output/timestamp.c',
     'output/units.c',
     'publish_file.c',
     'report.c',

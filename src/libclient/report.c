@@ -4,6 +4,7 @@
 
 #include <pthread.h>
 #include <stdarg.h>
+#include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -20,27 +21,47 @@ static struct {
     char text[WARNING_TEXT_MAX];
 } last_warning = {.lock = PTHREAD_MUTEX_INITIALIZER};
 
-int usage_error(const char *format, ...)
-{
-    va_list args;
+static atomic_bool is_progress_visible;
 
-    fputs("sennit: ", stderr);
-    va_start(args, format);
-    vfprintf(stderr, format, args);
-    va_end(args);
-    fputc('\n', stderr);
-    return 2;
+void progress_set_visible(void)
+{
+    is_progress_visible = true;
 }
 
-PRINTF_LIKE(1, 0) static void print_with_hints(const char *format, va_list args)
+void progress_hide(void)
+{
+    if (atomic_exchange(&is_progress_visible, false)) fputs("\r\033[K", stderr);
+}
+
+PRINTF_LIKE(2, 0) static void print_line(bool with_hints, const char *format, va_list args)
 {
     char *text;
 
     check(vasprintf(&text, format, args) >= 0);
+    progress_hide();
     fprintf(stderr, "sennit: %s\n", text);
-    hints_print(stderr, text);
-    hints_print_notes(stderr);
+    if (with_hints) hints_print(stderr, text);
+    if (with_hints) hints_print_notes(stderr);
     free(text);
+}
+
+int usage_error(const char *format, ...)
+{
+    va_list args;
+
+    va_start(args, format);
+    print_line(false, format, args);
+    va_end(args);
+    return 2;
+}
+
+void print_note(const char *format, ...)
+{
+    va_list args;
+
+    va_start(args, format);
+    print_line(false, format, args);
+    va_end(args);
 }
 
 int print_problem(const char *format, ...)
@@ -48,7 +69,7 @@ int print_problem(const char *format, ...)
     va_list args;
 
     va_start(args, format);
-    print_with_hints(format, args);
+    print_line(true, format, args);
     va_end(args);
     return 1;
 }
@@ -58,7 +79,7 @@ bool print_failure(const char *format, ...)
     va_list args;
 
     va_start(args, format);
-    print_with_hints(format, args);
+    print_line(true, format, args);
     va_end(args);
     return false;
 }

@@ -10,6 +10,12 @@ enum { WARNING_TEXT_MAX = 256 };
 
 /* Prints a usage error to stderr and returns exit code 2. */
 PRINTF_LIKE(1, 2) int usage_error(const char *format, ...);
+/* Records that a progress line is on the terminal. The print_*() functions erase it. */
+void progress_set_visible(void);
+/* Erases the progress line, if there is one. Call this before printing any other message. */
+void progress_hide(void);
+/* Prints a line to stderr, without hints. */
+PRINTF_LIKE(1, 2) void print_note(const char *format, ...);
 /* Prints an error or warning to stderr, followed by any hints (hints.h), and returns exit
  * code 1. */
 PRINTF_LIKE(1, 2) int print_problem(const char *format, ...);

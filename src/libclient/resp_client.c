@@ -96,6 +96,18 @@ static int connect_with_timeout(const struct addrinfo *to, unsigned timeout_ms)
     return -1;
 }
 
+/* Works like resp_client_call() with a strict timeout. Returns the reply, or NULL on failure. */
+static const struct resp_value *call_with_timeout(struct resp_client *c, int n,
+                                                  const char *const *args)
+{
+    const struct resp_value *reply;
+
+    c->strict_timeout = true;
+    const bool replied = resp_client_call(c, n, args, &reply);
+    c->strict_timeout = false;
+    return replied ? reply : NULL;
+}
+
 /* Sends AUTH. A user without a password sends the empty password, which `nopass`
  * accepts. */
 static bool authenticate(struct resp_client *c)
@@ -104,11 +116,12 @@ static bool authenticate(struct resp_client *c)
     char password[CONFIG_SECRET_MAX + 1] = "";
     const char *const args[] = {"AUTH", credentials->user != NULL ? credentials->user : password,
                                 password};
-    const struct resp_value *reply;
     char why[TRANSPORT_ERROR_MAX];
 
     memcpy(password, credentials->password.at, credentials->password.len);
-    if (!resp_client_call(c, credentials->user != NULL ? 3 : 2, args, &reply)) return false;
+    const struct resp_value *reply = call_with_timeout(c, credentials->user != NULL ? 3 : 2, args);
+
+    if (reply == NULL) return false;
     c->is_logged_in = reply->kind != VALUE_ERROR;
     if (c->is_logged_in) return true;
     if (bytes_start_with(reply->text, "ERR AUTH") && credentials->user == NULL) {
@@ -207,22 +220,7 @@ static bool open_directly(struct resp_client *c, const struct endpoint *to, unsi
     if (c->credentials->is_login_from_env && to->port == 0) return true;
     /* A server replies to AUTH quickly. So fail at the timeout, instead of waiting longer
      * for as long as the server replies to PING. */
-    c->strict_timeout = true;
-    const bool is_authenticated = authenticate(c);
-    c->strict_timeout = false;
-    return is_authenticated;
-}
-
-/* Sends a command that a server replies to quickly. Returns the reply, or NULL on failure. */
-static const struct resp_value *call_with_timeout(struct resp_client *c, int n,
-                                                  const char *const *args)
-{
-    const struct resp_value *reply;
-
-    c->strict_timeout = true;
-    const bool replied = resp_client_call(c, n, args, &reply);
-    c->strict_timeout = false;
-    return replied ? reply : NULL;
+    return authenticate(c);
 }
 
 /* Connects to `to` through the admin socket. Sets is_denied if the cluster has no tunnels. */
@@ -440,13 +438,11 @@ bool resp_client_send_command(struct resp_client *c, int n, const char *const *a
 static bool server_is_alive(const struct resp_client *c)
 {
     const unsigned timeout_ms = c->timeout_ms < PING_TIMEOUT_MS ? c->timeout_ms : PING_TIMEOUT_MS;
-    const struct resp_value *reply;
     struct resp_client ping_client;
     bool is_alive = (c->is_tunneled ? open_tunnel : connect_transport)(&ping_client, &c->address,
                                                                        timeout_ms, c->credentials);
 
-    ping_client.strict_timeout = true;
-    is_alive = is_alive && resp_client_call(&ping_client, COMMAND_WORDS("PING"), &reply);
+    is_alive = is_alive && call_with_timeout(&ping_client, COMMAND_WORDS("PING")) != NULL;
     resp_client_close(&ping_client);
     return is_alive;
 }
@@ -648,6 +644,17 @@ struct bytes value_text(const struct resp_value *v)
     return v->text;
 }
 
+bool value_parse_time(const struct resp_value *reply, int64_t *ms)
+{
+    int64_t s, us;
+
+    if (reply == NULL || reply->n != 2 || !parse_i64(value_text(reply + 1), &s) ||
+        !parse_i64(value_text(reply + 2), &us) || s < 0 || s > INT64_MAX / 2000)
+        return false;
+    *ms = s * 1000 + us / 1000 % 1000;
+    return true;
+}
+
 struct bytes row_get_text(const struct resp_value *row, const char *name)
 {
     return value_text(row == NULL ? NULL : value_map_get(row, name));
@@ -670,4 +677,11 @@ uint64_t row_get_count(const struct resp_value *row, const char *name)
     const int64_t n = row_get_integer(row, name);
 
     return n > 0 ? (uint64_t)n : 0;
+}
+
+int64_t row_parse_number(const struct resp_value *row, const char *name)
+{
+    int64_t n;
+
+    return parse_i64(row_get_text(row, name), &n) && n > 0 ? n : 0;
 }

@@ -97,6 +97,11 @@ void resp_client_close(struct resp_client *c);
     (int)(sizeof((const char *[]){__VA_ARGS__}) / sizeof(const char *)),                           \
         ((const char *const[]){__VA_ARGS__})
 
+/* Expands to the arguments `args` and `n_args` of the functions that take binary-safe words. */
+#define WORDS(...)                                                                                 \
+    (const struct bytes[]){__VA_ARGS__},                                                           \
+        (uint32_t)(sizeof((const struct bytes[]){__VA_ARGS__}) / sizeof(struct bytes))
+
 /* Sends a command of n arguments and waits for the reply. Returns false on failure. */
 MUST_USE bool resp_client_call(struct resp_client *c, int n, const char *const *args,
                                const struct resp_value **reply);
@@ -151,6 +156,8 @@ const struct resp_value *value_map_get(const struct resp_value *map, const char 
 /* Returns the text of a value. The text is empty for a NULL pointer, a nil or an
  * array. */
 struct bytes value_text(const struct resp_value *v);
+/* Converts a reply to TIME into milliseconds. Returns false if the reply is NULL or malformed. */
+MUST_USE bool value_parse_time(const struct resp_value *reply, int64_t *ms);
 /* Returns the text of field `name` in a reply row. The text is empty if the field is
  * missing or `row` is NULL. */
 struct bytes row_get_text(const struct resp_value *row, const char *name);
@@ -163,3 +170,5 @@ bool row_text_equals(const struct resp_value *row, const char *name, const char 
 int64_t row_get_integer(const struct resp_value *row, const char *name);
 /* Works like row_get_integer(), but returns 0 instead of a negative number. */
 uint64_t row_get_count(const struct resp_value *row, const char *name);
+/* Works like row_get_count() for a number that the server sends as a string. */
+int64_t row_parse_number(const struct resp_value *row, const char *name);

@@ -68,11 +68,8 @@ enum error_class classify_error(struct bytes text)
 {
     const struct resp_value reply = {.kind = VALUE_ERROR, .text = text};
 
-    for (size_t i = 0; i < sizeof error_classes / sizeof *error_classes; i++) {
-        const size_t len = strlen(error_classes[i].start);
-        if (text.len >= len && memcmp(text.at, error_classes[i].start, len) == 0)
-            return error_classes[i].class;
-    }
+    for (size_t i = 0; i < sizeof error_classes / sizeof *error_classes; i++)
+        if (bytes_start_with(text, error_classes[i].start)) return error_classes[i].class;
     return has_retryable_code(&reply) ? ERROR_CLASS_TEMPORARY : ERROR_CLASS_PERMANENT;
 }
 

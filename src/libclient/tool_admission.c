@@ -5,6 +5,7 @@
 #include <string.h>
 
 #include "libclient/manifest.h"
+#include "libclient/reply_text.h"
 #include "libclient/report.h"
 #include "meta/option.h"
 #include "meta/region_option.h"
@@ -38,11 +39,8 @@ struct policy policy_from_text(struct mem *mem, const char *text)
 
 void tool_print_admission_warnings(const struct admission *a)
 {
-    for (size_t at = 0, end = 0; end < a->warnings.len; end++) {
-        if (a->warnings.at[end] != '\n') continue;
-        print_warning("%.*s", (int)(end - at), (const char *)a->warnings.at + at);
-        at = end + 1;
-    }
+    for (struct bytes rest = buf_bytes(&a->warnings), line; bytes_pop_until(&rest, '\n', &line);)
+        print_warning("%.*s", BYTES_ARGS(line));
 }
 
 bool tool_admit_move(struct mem *mem, const struct move *move)
@@ -59,20 +57,16 @@ bool tool_admit_move(struct mem *mem, const struct move *move)
 /* Appends the region of a server, which may be empty. Returns false if the region is unknown. */
 static bool fetch_server_region(const struct cli_target *server, struct buf *out)
 {
-    static const char field[] = "\nserver_region:";
     struct cluster_link l;
     const struct resp_value *info = link_open_at_least_one(&l, server, CALL_TIMEOUT_MS)
                                         ? link_call_checked(&l, COMMAND_WORDS("INFO", "server"))
                                         : NULL;
-    const struct bytes text = info != NULL ? value_text(info) : BYTES_OF("");
-    const uint8_t *start = text.len > 0 ? memmem(text.at, text.len, field, strlen(field)) : NULL;
+    struct bytes region;
+    const bool is_found = info_find(value_text(info), "server_region", &region);
 
-    if (start != NULL)
-        for (const uint8_t *at = start + strlen(field); at < text.at + text.len && *at != '\r';
-             at++)
-            buf_put_u8(out, *at);
+    buf_put(out, region.at, region.len);
     link_close(&l);
-    return start != NULL;
+    return is_found;
 }
 
 bool tool_admit_file(struct mem *mem, enum move_kind kind, const struct file_region *region,

@@ -33,6 +33,13 @@ bool meta_users_next(struct cursor *in, struct meta_user *out)
            get_blob(in, &out->encoded);
 }
 
+bool meta_users_find(struct bytes record, struct bytes name, struct meta_user *out)
+{
+    for (struct cursor in = meta_users_cursor(record); meta_users_next(&in, out);)
+        if (bytes_equal(out->name, name)) return true;
+    return false;
+}
+
 bool meta_users_is_valid(struct bytes record)
 {
     struct cursor in = meta_users_cursor(record);
@@ -57,8 +64,7 @@ struct acl_user *meta_users_load_user(struct mem *mem, struct bytes record, stru
                                   BYTES_OF("&*"), BYTES_OF("+@all")};
     struct meta_user stored;
 
-    for (struct cursor in = meta_users_cursor(record); meta_users_next(&in, &stored);)
-        if (bytes_equal(stored.name, name)) return acl_user_decode(mem, name, stored.encoded);
+    if (meta_users_find(record, name, &stored)) return acl_user_decode(mem, name, stored.encoded);
 
     struct acl_user *user = acl_user_new(mem, name);
     struct buf error_text = buf_new(mem);

@@ -36,6 +36,8 @@ bool meta_users_is_valid(struct bytes record);
 struct cursor meta_users_cursor(struct bytes record);
 /* Reads the next user. Returns false at the end of the record. */
 bool meta_users_next(struct cursor *in, struct meta_user *out);
+/* Finds the user `name` in a record. */
+bool meta_users_find(struct bytes record, struct bytes name, struct meta_user *out);
 /* Returns a new copy of the user `name` in `record`. If the record has no such user,
  * returns the user's initial state: for `default`, all permissions and no password.
  * Returns NULL if the user cannot be decoded. */

@@ -8,7 +8,6 @@
 #include <string.h>
 #include <time.h>
 
-#include "base/text.h"
 #include "host/os/allocation.h"
 
 enum { REPORT_INTERVAL_S = 5, REPORT_TIMEOUT_MS = 3000, JOB_NAME_MAX = 200 };
@@ -43,15 +42,9 @@ static const struct resp_value *call(struct job_reporter *r, int n, const char *
 /* Returns the cluster time, so that the lag does not depend on this machine's clock. */
 static int64_t cluster_time_ms(struct job_reporter *r)
 {
-    const struct resp_value *reply = call(r, COMMAND_WORDS("TIME"));
-    int64_t seconds, micros;
+    int64_t ms;
 
-    if (reply == NULL || reply->kind != VALUE_ARRAY || reply->n != 2 ||
-        !parse_i64(value_text(value_array_at(reply, 0)), &seconds) ||
-        !parse_i64(value_text(value_array_at(reply, 1)), &micros) || seconds < 0 ||
-        seconds > INT64_MAX / 2000)
-        return (int64_t)time(NULL) * 1000;
-    return seconds * 1000 + micros / 1000 % 1000;
+    return value_parse_time(call(r, COMMAND_WORDS("TIME")), &ms) ? ms : (int64_t)time(NULL) * 1000;
 }
 
 static void send_report(struct job_reporter *r, int64_t lag_ms, const char *problem)

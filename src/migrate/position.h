@@ -5,11 +5,7 @@
 #include <stdbool.h>
 #include <stdint.h>
 
-enum {
-    REPLICATION_ID_TEXT_MAX = 41,
-    APPLY_SOURCE_NAME_MAX = 200,
-    APPLY_SLOT_BITMAP_BYTES = 16384 / 8
-};
+enum { REPLICATION_ID_TEXT_MAX = 41, APPLY_SLOT_BITMAP_BYTES = 16384 / 8 };
 
 enum apply_phase {
     APPLY_PHASE_NONE = 0,  /* sennit has no position for this source. */

@@ -11,20 +11,16 @@
 
 enum { REFRESH_TIMEOUT_MS = 10000, RETRY_PAUSE_MS = 200 };
 
-static const char *target_mode_name(enum target_mode mode)
+static struct target_keyspace parse_keyspace_entry(const struct manifest *m,
+                                                   const struct manifest_keyspace_entry *k)
 {
-    static const char *const names[] = {[TARGET_RAFT] = "raft",
-                                        [TARGET_PRIMARY] = "primary",
-                                        [TARGET_MULTI] = "multi",
-                                        [TARGET_PAXOS] = "paxos"};
-
-    return names[mode];
-}
-
-static struct target_keyspace parse_keyspace_entry(const struct manifest_keyspace_entry *k)
-{
+    static const char *const mode_names[] = {[TARGET_RAFT] = "raft",
+                                             [TARGET_PRIMARY] = "primary",
+                                             [TARGET_MULTI] = "multi",
+                                             [TARGET_PAXOS] = "paxos"};
     const struct bytes evict = manifest_policy_option(k->policy, "EVICT");
     struct target_keyspace out = {
+        .database = manifest_keyspace_database(m, k) % N_TARGET_DATABASES,
         .mode = TARGET_RAFT,
         .exists = true,
         .is_empty = true,
@@ -32,14 +28,11 @@ static struct target_keyspace parse_keyspace_entry(const struct manifest_keyspac
         .strict = bytes_equal_nocase(manifest_policy_option(k->policy, "STRICT"), "yes"),
         .evicts = evict.len > 0 && !bytes_equal_nocase(evict, "none") &&
                   !bytes_equal_nocase(evict, "noeviction")};
-    int64_t database;
 
     memcpy(out.name, k->name, sizeof out.name);
     for (enum target_mode mode = TARGET_RAFT; mode <= TARGET_PAXOS; mode++)
-        if (bytes_equal_nocase(manifest_policy_option(k->policy, "MODE"), target_mode_name(mode)))
+        if (bytes_equal_nocase(manifest_policy_option(k->policy, "MODE"), mode_names[mode]))
             out.mode = mode;
-    if (parse_i64(manifest_policy_option(k->policy, "DATABASE"), &database))
-        out.database = (unsigned)database % N_TARGET_DATABASES;
     return out;
 }
 
@@ -74,14 +67,9 @@ static bool build_keyspace_array(struct import_target *t)
     t->keyspaces = mem_alloc_zeroed(t->mem, keyspace_array_bytes(t));
     t->n_keyspaces = m->n_keyspaces;
     memset(t->keyspace_of_database, 0xff, sizeof t->keyspace_of_database);
-    for (uint32_t i = 0; i < m->n_keyspaces; i++)
-        t->keyspaces[i] = parse_keyspace_entry(&m->keyspaces[i]);
     for (uint32_t i = 0; i < m->n_keyspaces; i++) {
-        struct target_keyspace *k = &t->keyspaces[i];
-        if (k->has_prefix)
-            k->database = t->keyspaces[fallback].database;
-        else
-            t->keyspace_of_database[k->database] = i;
+        t->keyspaces[i] = parse_keyspace_entry(m, &m->keyspaces[i]);
+        if (!t->keyspaces[i].has_prefix) t->keyspace_of_database[t->keyspaces[i].database] = i;
     }
     for (uint32_t i = 0; i < m->n_shards; i++) {
         const struct manifest_shard *shard = &m->shards[i];
@@ -153,6 +141,12 @@ bool import_target_open(struct import_target *t, const struct import_options *op
     *t = (struct import_target){.options = options, .mem = mem, .layout = manifest_new(mem)};
     if (link_open(&t->link, &options->target, CALL_TIMEOUT_MS)) return import_target_refresh(t);
     return print_failure("%s", t->link.error);
+}
+
+bool import_target_enable_import(struct import_target *t)
+{
+    t->link.on_connect = link_enable_import;
+    return link_reconnect(&t->link) ? import_target_refresh(t) : print_failure("%s", t->link.error);
 }
 
 void import_target_close(struct import_target *t)
@@ -237,9 +231,7 @@ const char *import_target_key_prefix(const struct import_target *t, unsigned dat
 {
     for (int i = 0; i < t->options->n_rules; i++) {
         const struct import_destination *d = &t->destinations[i];
-        const size_t len = strlen(d->prefix);
-        if (d->database == database && len > 0 && key.len >= len &&
-            memcmp(key.at, d->prefix, len) == 0)
+        if (d->database == database && d->prefix[0] != 0 && bytes_start_with(key, d->prefix))
             return d->prefix;
     }
     return "";

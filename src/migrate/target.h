@@ -56,6 +56,8 @@ MUST_USE bool import_target_open(struct import_target *t, const struct import_op
 /* Reads the keyspaces again, which invalidates pointers to them. On failure, prints the
  * error and returns false. */
 MUST_USE bool import_target_refresh(struct import_target *t);
+/* Lets the link write to mirror keyspaces, and calls import_target_refresh(). */
+MUST_USE bool import_target_enable_import(struct import_target *t);
 void import_target_close(struct import_target *t);
 
 /* Finds the destination of a database of the source. Returns false if the number is 16 or

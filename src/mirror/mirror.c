@@ -28,9 +28,3 @@ bool mirror_has_target_changed(const struct resp_value *reply)
            mirror_reply_is_error(reply, ERROR_CURSOR_NAME) ||
            mirror_reply_is_error(reply, ERROR_POSITION_MOVED);
 }
-
-void mirror_avoid_server(struct cluster_link *l)
-{
-    link_close(l);
-    l->current = (l->current + 1) % l->n_servers;
-}

@@ -46,5 +46,3 @@ bool mirror_reply_is_error(const struct resp_value *reply, enum error_code code)
 /* Returns whether the error reply means that the target's options, shards or cursors have changed
  * since they were read. */
 bool mirror_has_target_changed(const struct resp_value *reply);
-/* Closes the link's connection, so that the next connection goes to another server. */
-void mirror_avoid_server(struct cluster_link *l);

@@ -19,8 +19,8 @@
 #include "backup/archive/format1/generation.h"
 #include "backup/archive/generation_state.h"
 #include "backup/archive/replay.h"
-#include "backup/archive/timestamp.h"
 #include "base/hash.h"
+#include "libclient/output/timestamp.h"
 #include "mem_test_alloc.h"
 #include "store/store.h"
 

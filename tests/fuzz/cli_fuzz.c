@@ -3,7 +3,6 @@
  * input byte selects the parser from the array `parsers`. */
 #include <stdlib.h>
 
-#include "backup/archive/timestamp.h"
 #include "base/hash.h"
 #include "base/prng.h"
 #include "cli/bench/reply_scanner.h"
@@ -11,6 +10,7 @@
 #include "data/effect.h"
 #include "data/mirror_cursor.h"
 #include "host/disk/members_file.h"
+#include "libclient/output/timestamp.h"
 #include "mem_test_alloc.h"
 #include "memory_file.h"
 #include "migrate/source/address.h"

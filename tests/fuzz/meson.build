@@ -54,7 +54,7 @@ foreach name : [
     'backup/archive/encrypted_engine',
     'backup/archive/format1/catalog', 'backup/archive/format1/generation',
     'backup/archive/format1/record', 'backup/archive/generation_state', 'backup/archive/replay',
-    'backup/archive/segment_record', 'backup/archive/spans', 'backup/archive/timestamp',
+    'backup/archive/segment_record', 'backup/archive/spans', 'libclient/output/timestamp',
     'backup/objects/frame', 'backup/objects/s3/text',
     'cli/bench/reply_scanner', 'cli/feed/cursor_file', 'host/config/config',
     'host/config/config_edit', 'host/config/config_hint', 'host/config/config_parse',

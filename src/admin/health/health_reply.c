@@ -24,7 +24,7 @@ void health_append_sentence(const struct health *h, struct wall_time now, struct
     const char *name = h->keyspace == NULL ? "Cluster metadata" : row->name;
     const char *verb = h->keyspace == NULL ? "changed" : row->is_mirror ? "read" : "written";
     char time[UTC_TEXT_MAX];
-    const char *since = row->since.ms == 0 ? NULL : format_utc_time(row->since, now, time);
+    const char *since = row->since.ms == 0 ? NULL : timestamp_format_time(row->since, now, time);
 
     if (row->level == HEALTH_UNWRITABLE)
         append_failure_sentence(h, since, out);

@@ -105,7 +105,8 @@ static int days_in_month(int year, int month)
     return days[month] + (month == 1 && leap);
 }
 
-const char *format_utc_time(struct wall_time time, struct wall_time now, char out[UTC_TEXT_MAX])
+const char *timestamp_format_time(struct wall_time time, struct wall_time now,
+                                  char out[UTC_TEXT_MAX])
 {
     enum { DAYS_IN_400_YEARS = 146097 };
     const int64_t minutes = time.ms > 0 ? time.ms / MINUTE_MS : 0;

@@ -67,4 +67,5 @@ size_t health_find_advice_command(const char *advice);
 /* Formats `time` as "03:02 UTC", with the date if `time` is more than 12 hours before
  * `now`. The reader may be in any time zone, and the server log also uses UTC. Returns
  * `out`. */
-const char *format_utc_time(struct wall_time time, struct wall_time now, char out[UTC_TEXT_MAX]);
+const char *timestamp_format_time(struct wall_time time, struct wall_time now,
+                                  char out[UTC_TEXT_MAX]);

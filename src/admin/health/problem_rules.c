@@ -377,7 +377,7 @@ static void check_certificate(struct diagnosis *d, const struct diagnosis_server
         return;
     ADD(d, certificate_expiring, s->name, bytes_of_str(what),
         bytes_of_str(now_s < expiry_s ? "expires" : "expired"),
-        bytes_of_str(format_utc_time(end, later, date)))
+        bytes_of_str(timestamp_format_time(end, later, date)))
         ->is_error = now_s >= expiry_s;
 }
 
@@ -435,7 +435,7 @@ static struct detail format_time_ago(const struct diagnosis *d, int64_t age_ms)
 {
     struct detail text;
 
-    format_utc_time((struct wall_time){d->now.ms - age_ms}, d->now, text.at);
+    timestamp_format_time((struct wall_time){d->now.ms - age_ms}, d->now, text.at);
     return text;
 }
 

@@ -405,7 +405,7 @@ static void put_event_json(struct server *s, const struct cluster_event *e, stru
     buf_put(&text, e->text.at, e->text.len);
     if (e->merged > 0)
         buf_putf(&text, " (and %llu similar event%s until %s)", (unsigned long long)e->merged,
-                 e->merged == 1 ? "" : "s", format_utc_time(e->until, s->wall, until));
+                 e->merged == 1 ? "" : "s", timestamp_format_time(e->until, s->wall, until));
     json_open(out, NULL, '{');
     json_add_uint(out, "id", e->id);
     json_add_int(out, "time_ms", e->time.ms);

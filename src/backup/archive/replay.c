@@ -5,10 +5,10 @@
 #include <errno.h>
 #include <stdio.h>
 
-#include "backup/archive/timestamp.h"
 #include "base/hash.h"
 #include "data/mirror_effects.h"
 #include "host/os/entropy.h"
+#include "libclient/output/timestamp.h"
 #include "libclient/report.h"
 #include "store/readers/export.h"
 

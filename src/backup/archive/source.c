@@ -2,9 +2,9 @@
 /* Reads the id and the feature level of a cluster. See source.h. */
 #include "backup/archive/source.h"
 
-#include <stdio.h>
 #include <stdlib.h>
 
+#include "libclient/reply_text.h"
 #include "libclient/report.h"
 #include "meta/registration/registration.h"
 
@@ -13,33 +13,23 @@ enum {
     NOTIFY_TIMEOUT_MS = 2000, /* The feeds are not read while a call waits. */
 };
 
-/* Returns the number after `field` in the text of a reply, or 0. */
-static uint64_t find_number(const struct resp_value *reply, const char *field, int base)
-{
-    const uint8_t *at = reply == NULL || reply->text.len == 0
-                            ? NULL
-                            : memmem(reply->text.at, reply->text.len, field, strlen(field));
-
-    return at == NULL ? 0 : strtoull((const char *)at + strlen(field), NULL, base);
-}
-
 static bool read_cluster_info(struct backup_source *s)
 {
     const struct resp_value *info = link_call_checked(&s->link, COMMAND_WORDS("INFO"));
-    const uint64_t cluster = find_number(info, "cluster_id:", 16);
+    const struct bytes text = value_text(info);
+    const uint64_t cluster = strtoull((const char *)info_get(text, "cluster_id").at, NULL, 16);
 
     if (cluster != 0 && (s->cluster == 0 || cluster == s->cluster)) {
         s->cluster = cluster;
         /* The field is absent before version 0.4.0. */
-        s->has_cluster_feed |= find_number(info, "cluster_feature_level:", 10) >=
+        s->has_cluster_feed |= parse_number_or_zero(info_get(text, "cluster_feature_level")) >=
                                CLUSTER_FEED_LEVEL;
         return true;
     }
-    if (info != NULL)
-        snprintf(s->link.error, sizeof s->link.error, "%s",
-                 cluster == 0 ? "the server reports no cluster id"
-                              : "a server's address now belongs to a different cluster");
-    return false;
+    if (info == NULL) return false;
+    return link_fail(&s->link, cluster == 0
+                                   ? "the server reports no cluster id"
+                                   : "a server's address now belongs to a different cluster");
 }
 
 /* Closes the connection. A server that hangs still accepts connections, so after a failure the next
@@ -47,7 +37,7 @@ static bool read_cluster_info(struct backup_source *s)
 static void end_call(struct backup_source *s, bool has_succeeded)
 {
     link_close(&s->link);
-    if (!has_succeeded) s->link.current = (s->link.current + 1) % s->link.n_servers;
+    if (!has_succeeded) link_avoid_server(&s->link);
 }
 
 bool backup_source_refresh(struct backup_source *s)
@@ -101,10 +91,8 @@ struct earlier_report backup_source_fetch_report(struct backup_source *s, const 
                                         : NULL;
     for (uint32_t i = 0; list != NULL && list->kind == VALUE_ARRAY && i < list->n; i++) {
         const struct resp_value *row = value_array_at(list, i);
-        const struct bytes problem = row_get_text(row, "problem");
         if (!row_text_equals(row, "name", name)) continue;
-        if (problem.len > 0)
-            snprintf(report.problem, sizeof report.problem, "%.*s", BYTES_ARGS(problem));
+        copy_to_str(report.problem, sizeof report.problem, row_get_text(row, "problem"));
         report.verified_ms = (int64_t)row_get_count(row, "verified_ms");
     }
     end_call(s, s->link.is_open);

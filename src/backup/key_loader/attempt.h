@@ -37,8 +37,6 @@ enum attempt_result load_handle_error_reply(struct key_loader *l, const struct r
 MUST_USE bool load_wait_before_retry(struct key_loader *l);
 /* Calls l->before_send, if it is set. */
 MUST_USE bool load_check_before_send(struct key_loader *l);
-/* Prints an error and returns false. */
-bool load_report_error(struct key_loader *l, const char *text);
 
 /* Returns whether the key must be looked up before it is written. */
 bool load_needs_lookup(const struct key_loader *l, const struct load_key *key);

@@ -276,12 +276,8 @@ static bool renew_budget(struct load_capacity *c, struct key_loader *l)
 /* Returns the size of an existing key, or 0. */
 static uint64_t fetch_key_bytes(struct key_loader *l, struct bytes name)
 {
-    struct reply out = load_reset_commands(l);
-
-    reply_array(&out, 3);
-    reply_bulk_str(&out, "MEMORY");
-    reply_bulk_str(&out, "USAGE");
-    reply_bulk(&out, name);
+    resp_encode_command(load_reset_commands(l).out,
+                        WORDS(BYTES_OF("MEMORY"), BYTES_OF("USAGE"), name));
     load_send_commands(l);
     const struct resp_value *reply = load_receive(l);
     return reply != NULL && reply->kind == VALUE_INTEGER ? (uint64_t)reply->integer : 0;

@@ -28,12 +28,6 @@ const char *load_format_key(struct bytes key, char text[LOAD_KEY_TEXT_MAX])
     return text;
 }
 
-bool load_report_error(struct key_loader *l, const char *text)
-{
-    progress_hide(l->progress);
-    return print_failure("%s", text);
-}
-
 void load_count_key(struct key_loader *l, uint64_t *counter, bool may_expire)
 {
     ++*counter;
@@ -52,10 +46,8 @@ void load_count_conflict(struct key_loader *l, struct bytes key)
 void load_print_conflicts(const struct key_loader *l)
 {
     for (uint64_t i = 0; i < l->n_conflicts && i < LOAD_CONFLICTS_SHOWN; i++)
-        fprintf(stderr,
-                "sennit: key '%s' already exists with a different value or TTL, and was "
-                "left unchanged\n",
-                l->conflict_keys[i]);
+        print_note("key '%s' already exists with a different value or TTL, and was left unchanged",
+                   l->conflict_keys[i]);
 }
 
 /* ---- commands and replies ---- */
@@ -68,9 +60,7 @@ struct reply load_reset_commands(struct key_loader *l)
 
 void load_encode_key_command(struct reply *out, const char *command, struct bytes key)
 {
-    reply_array(out, 2);
-    reply_bulk_str(out, command);
-    reply_bulk(out, key);
+    resp_encode_command(out->out, WORDS(bytes_of_str(command), key));
 }
 
 void load_encode_getrange(struct reply *out, struct bytes key, uint64_t offset, uint64_t length)
@@ -192,7 +182,6 @@ enum attempt_result load_handle_error_reply(struct key_loader *l, const struct r
     snprintf(l->link->error, sizeof l->link->error, "%.*s", BYTES_ARGS(reply->text));
     if (l->waits_for_space ? is_transient_or_full_error(reply) : is_transient_error(reply))
         return ATTEMPT_RETRY;
-    progress_hide(l->progress);
     print_problem("key '%s' could not be set: %s", load_format_key(key, text), l->link->error);
     return ATTEMPT_FAILED;
 }
@@ -208,7 +197,6 @@ bool load_wait_before_retry(struct key_loader *l)
     if (l->retry.deadline_ms == 0) l->retry = retry_begin(LOAD_STALL_TIMEOUT_MS, PAUSE_MS);
     do {
         if (!retry_wait(&l->retry)) {
-            progress_hide(l->progress);
             print_problem("no progress for %d s: %s", LOAD_STALL_TIMEOUT_MS / 1000, l->link->error);
             if (!l->never_gives_up || l->link->is_denied) return false;
             l->retry = retry_begin(LOAD_STALL_TIMEOUT_MS, PAUSE_MS);
@@ -282,7 +270,7 @@ struct load_value_limit load_lift_value_limit(struct cluster_link *link)
 bool load_begin(struct key_loader *l)
 {
     const struct resp_value *reply = NULL;
-    int64_t s, us;
+    int64_t now_ms;
 
     l->commands = buf_new(l->mem);
     l->filling = load_batch_new(l->mem);
@@ -290,15 +278,13 @@ bool load_begin(struct key_loader *l)
     l->parts = load_parts_new(l->mem);
     while (!l->link->is_open ||
            (reply = link_call_checked(l->link, COMMAND_WORDS("TIME"))) == NULL) {
-        if (l->link->is_open) return load_report_error(l, l->link->error);
+        if (l->link->is_open) return print_failure("%s", l->link->error);
         if (!load_wait_before_retry(l)) return false;
     }
-    if (reply->kind != VALUE_ARRAY || reply->n != 2 ||
-        !parse_i64(value_text(value_array_at(reply, 0)), &s) ||
-        !parse_i64(value_text(value_array_at(reply, 1)), &us))
-        return load_report_error(
-            l, "unexpected reply to TIME; the server may run an incompatible version");
-    l->clock_offset_ms = s * 1000 + us / 1000 - (int64_t)clock_ms();
+    if (!value_parse_time(reply, &now_ms))
+        return print_failure(
+            "unexpected reply to TIME; the server may run an incompatible version");
+    l->clock_offset_ms = now_ms - (int64_t)clock_ms();
     return true;
 }
 

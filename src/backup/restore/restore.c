@@ -16,6 +16,7 @@
  * target cluster's logs; the log positions of the source cluster are not carried over. */
 #include "backup/restore/restore.h"
 
+#include <inttypes.h>
 #include <stdio.h>
 #include <string.h>
 
@@ -65,12 +66,6 @@ struct restore_run {
     struct progress_line progress;
     bool is_prefix_taken; /* A keyspace cannot be created, so repeating the restore is useless. */
 };
-
-static bool report_failure(struct restore_run *r, const char *text)
-{
-    progress_hide(&r->progress);
-    return print_failure("%s", text);
-}
 
 static bool is_keyspace_selected(const struct restore_run *r, uint32_t keyspace)
 {
@@ -179,11 +174,7 @@ static bool is_numbered_database(const struct manifest_keyspace_entry *k)
 static unsigned target_database_number(const struct restore_run *r,
                                        const struct manifest_keyspace_entry *k)
 {
-    const uint32_t at = manifest_find_keyspace(&r->initial_layout, BYTES_OF("default"));
-
-    if (manifest_keyspace_has_prefix(k) && at < r->initial_layout.n_keyspaces)
-        k = &r->initial_layout.keyspaces[at];
-    return policy_option_number(k->policy, "DATABASE");
+    return manifest_keyspace_database(&r->initial_layout, k);
 }
 
 /* Returns whether the keys of `k` can be restored into their original database, where
@@ -280,7 +271,7 @@ static bool check_regions_exist(const struct restore_run *r,
 static bool check_cluster_requirements(struct restore_run *r)
 {
     const struct resp_value *servers = link_call_checked(&r->link, COMMAND_WORDS("SERVER", "LIST"));
-    if (servers == NULL || servers->kind != VALUE_ARRAY) return report_failure(r, r->link.error);
+    if (servers == NULL || servers->kind != VALUE_ARRAY) return print_failure("%s", r->link.error);
     const uint32_t n = servers->n;
 
     /* The next request invalidates `servers`, so this check comes first. */
@@ -354,7 +345,6 @@ static bool check_key_stays_in_keyspace(struct restore_run *r,
 
     if (bytes_equal_str(new_keyspace, original->name) || is_numbered_database(original))
         return true;
-    progress_hide(&r->progress);
     return print_failure("key '%s' of keyspace %s would belong to keyspace %.*s in this cluster; "
                          "restore into a cluster with the same keyspaces",
                          load_format_key(key, text), original->name, BYTES_ARGS(new_keyspace));
@@ -379,10 +369,10 @@ static bool verify_shard_file(struct restore_run *r, const struct manifest_shard
     struct backup_record record;
     uint64_t reported_offset = 0;
     bool end = false, is_expired = false;
-    bool ok = shard_reader_open(&reader, &r->dir, shard) || report_failure(r, r->dir.error);
+    bool ok = shard_reader_open(&reader, &r->dir, shard) || print_failure("%s", r->dir.error);
 
     while (ok && !end) {
-        ok = shard_reader_next(&reader, &record, &end) || report_failure(r, r->dir.error);
+        ok = shard_reader_next(&reader, &record, &end) || print_failure("%s", r->dir.error);
         if (!ok || end) break;
         const bool is_key = record.kind == BACKUP_KEY;
         if (record.kind == BACKUP_PART) part = record.part;
@@ -393,7 +383,7 @@ static bool verify_shard_file(struct restore_run *r, const struct manifest_shard
         if (is_key) {
             ok = check_key_stays_in_keyspace(r, k, record.key) &&
                  (backup_read_collection_pieces(&reader, &record, &pieces) ||
-                  report_failure(r, r->dir.error));
+                  print_failure("%s", r->dir.error));
             if (ok) backup_key_add_record(&key, &r->mem, &record, part);
             r->longest_value_bytes = max_u64(r->longest_value_bytes, record.length);
             part = (struct backup_key_part){0};
@@ -535,8 +525,7 @@ static bool send_keyspace_command(struct restore_run *r, const char *verb,
         const bool is_transient = reply == NULL || is_transient_error(reply);
         is_outcome_unknown = is_outcome_unknown || reply == NULL ||
                              has_error_code(reply, "UNCERTAIN");
-        if (reply != NULL)
-            snprintf(r->link.error, sizeof r->link.error, "%.*s", BYTES_ARGS(reply->text));
+        if (reply != NULL) link_fail(&r->link, "%.*s", BYTES_ARGS(reply->text));
         if (!is_transient && is_outcome_unknown && keyspace_exists(r, k)) return true;
         if (!is_transient || !retry_wait(&retry)) break;
     }
@@ -550,8 +539,8 @@ static bool create_or_alter_keyspace(struct restore_run *r, const struct manifes
     if (at == r->initial_layout.n_keyspaces) return send_keyspace_command(r, "CREATE", k);
     if (strcmp(r->initial_layout.keyspaces[at].policy, k->policy) == 0) return true;
     if (replaces_policy(r, k)) return send_keyspace_command(r, "ALTER", k);
-    fprintf(stderr, "sennit: keyspace %s already exists and keeps its policy: %s\n", k->name,
-            r->initial_layout.keyspaces[at].policy);
+    print_note("keyspace %s already exists and keeps its policy: %s", k->name,
+               r->initial_layout.keyspaces[at].policy);
     return true;
 }
 
@@ -589,7 +578,7 @@ static bool visit_selected_shards(struct restore_run *r, const char *what,
             !visit(r, &r->manifest.shards[i]))
             return false;
     }
-    progress_hide(&r->progress);
+    progress_hide();
     return true;
 }
 
@@ -609,32 +598,32 @@ static bool is_key_count_plausible(const struct restore_run *r, const struct man
 static bool verify_key_counts(struct restore_run *r)
 {
     const struct retry retry = retry_begin(KEY_COUNT_TIMEOUT_MS, RETRY_PAUSE_MS);
+    uint32_t mismatched;
+    uint64_t keys = 0;
+    bool has_layout;
 
-    for (;;) {
+    do {
         struct manifest layout;
-        uint32_t mismatched = r->manifest.n_keyspaces;
-        const bool has_layout = (r->link.is_open || link_reconnect(&r->link)) &&
-                                link_fetch_layout(&r->link, &r->mem, &layout);
-        for (uint32_t i = 0; has_layout && i < r->manifest.n_keyspaces; i++)
-            if (is_keyspace_selected(r, i) && !is_key_count_plausible(r, &layout, i))
-                mismatched = i;
-        if (has_layout && mismatched == r->manifest.n_keyspaces) {
-            manifest_free(&layout);
-            return true;
+
+        mismatched = r->manifest.n_keyspaces;
+        has_layout = (r->link.is_open || link_reconnect(&r->link)) &&
+                     link_fetch_layout(&r->link, &r->mem, &layout);
+        if (!has_layout) continue;
+        for (uint32_t i = 0; i < r->manifest.n_keyspaces; i++) {
+            if (!is_keyspace_selected(r, i) || is_key_count_plausible(r, &layout, i)) continue;
+            mismatched = i;
+            keys = count_keyspace_keys(&layout, &r->manifest.keyspaces[i]);
         }
-        if (retry_wait(&retry)) {
-            if (has_layout) manifest_free(&layout);
-            continue;
-        }
-        if (!has_layout) return report_failure(r, r->link.error);
-        const struct manifest_keyspace_entry *k = &r->manifest.keyspaces[mismatched];
-        const uint64_t keys = count_keyspace_keys(&layout, k);
-        const uint64_t expected = r->tallies[mismatched].written + r->tallies[mismatched].identical;
         manifest_free(&layout);
-        return print_failure("keyspace %s holds %llu keys, but %llu were restored; either another "
-                             "client is writing to it, or keys were lost",
-                             k->name, (unsigned long long)keys, (unsigned long long)expected);
-    }
+        if (mismatched == r->manifest.n_keyspaces) return true;
+    } while (retry_wait(&retry));
+    if (!has_layout) return print_failure("%s", r->link.error);
+    const struct load_counts *t = &r->tallies[mismatched];
+
+    return print_failure("keyspace %s holds %" PRIu64 " keys, but %" PRIu64
+                         " were restored; either "
+                         "another client is writing to it, or keys were lost",
+                         r->manifest.keyspaces[mismatched].name, keys, t->written + t->identical);
 }
 
 static struct load_counts sum_tallies(const struct restore_run *r)
@@ -714,7 +703,6 @@ static bool check_can_restore_users(struct restore_run *r)
 
 static bool restore_users(struct restore_run *r)
 {
-    progress_hide(&r->progress);
     if (!should_restore_users(r) ||
         metadata_restore_users(&r->link, &r->manifest.users, r->opts->overwrite))
         return true;
@@ -831,9 +819,9 @@ static bool open_backup(struct restore_run *r)
     r->is_continuous = presence == ARCHIVE_PRESENT;
     if (r->is_continuous) {
         if (!extract_plan_restore(&r->extract, &extraction, &r->manifest))
-            return report_failure(r, "nothing was restored");
+            return print_failure("nothing was restored");
     } else if (!open_one_time_backup(r)) {
-        return report_failure(r, r->dir.error);
+        return print_failure("%s", r->dir.error);
     } else if (opts->time_ms != 0) {
         return print_failure("%s is not a continuous backup; omit --to", opts->dir);
     }
@@ -871,7 +859,7 @@ static int run_restore(struct restore_run *r)
     if (!restore_functions(r)) return print_problem("no key was restored");
     if (!restore_keyspaces_and_keys(r) || !restore_users(r)) {
         const struct load_counts sum = sum_tallies(r);
-        progress_hide(&r->progress);
+        progress_hide();
         if (r->is_prefix_taken) return 1;
         return print_problem("the restore is not complete: %llu keys were set; run it again "
                              "with %s to resume",

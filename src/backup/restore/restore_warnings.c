@@ -13,9 +13,8 @@ static struct bytes find_user(const struct buf *dump, const char *name)
 {
     struct meta_user user;
 
-    for (struct cursor in = meta_users_cursor(buf_bytes(dump)); meta_users_next(&in, &user);)
-        if (bytes_equal_str(user.name, name)) return user.encoded;
-    return BYTES_OF("");
+    return meta_users_find(buf_bytes(dump), bytes_of_str(name), &user) ? user.encoded
+                                                                       : BYTES_OF("");
 }
 
 /* Returns whether the cluster lets clients in as `default` without a password. */

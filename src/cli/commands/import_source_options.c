@@ -6,9 +6,9 @@
 
 #include "host/os/allocation.h"
 #include "host/tls/client_context.h"
+#include "libclient/reply_text.h"
 #include "libclient/report.h"
 #include "migrate/source/address.h"
-#include "migrate/source/reply_text.h"
 
 enum { REDIS_PORT = 6379, SENTINEL_PORT = 26379 };
 

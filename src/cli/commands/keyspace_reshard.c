@@ -137,7 +137,7 @@ static int wait_for_reshard_end(struct reshard_watcher *w)
         if (state == STATE_FAILED) state = confirm_failure(w);
         if (state != STATE_UNKNOWN) retry = retry_begin(UNKNOWN_MAX_MS, POLL_MS);
     }
-    progress_hide(&w->progress);
+    progress_hide();
     if (state == STATE_FAILED)
         return print_problem("keyspace %s was not resharded%s; no keys were moved", w->name,
                              w->failure);
@@ -160,7 +160,7 @@ static int start_reshard_and_wait(struct reshard_watcher *w, struct resp_client 
     const bool continues = reply == NULL || (has_error_code(reply, "UNCERTAIN") &&
                                              poll_reshard_state(w) == STATE_RUNNING);
 
-    progress_hide(&w->progress);
+    progress_hide();
     if (!continues && reply->kind == VALUE_ERROR) return print_error_reply(reply);
     if (continues && wait_for_reshard_end(w) != 0) return 1;
     print_success_reply(stdout, o->json, &ok);

@@ -2,11 +2,11 @@
 /* Implements the help text and the options of `sennit restore`. */
 #include <string.h>
 
-#include "backup/archive/timestamp.h"
 #include "backup/restore/restore.h"
 #include "cli/cli.h"
 #include "cli/connection.h"
 #include "host/os/clock.h"
+#include "libclient/output/timestamp.h"
 
 static const char help[] =
     "usage: sennit restore [options] [DIR]\n"

@@ -6,9 +6,9 @@
 
 enum { KEYS_MAX = 1 << 18, BYTES_MAX = 16 << 20 };
 
-struct key_set key_set_new(struct mem *mem)
+struct key_set key_set_new(struct mem *mem, uint32_t scale)
 {
-    return (struct key_set){.keys = buf_new(mem), .index = hmap_new(mem), .scale = 1};
+    return (struct key_set){.keys = buf_new(mem), .index = hmap_new(mem), .scale = scale};
 }
 
 void key_set_clear(struct key_set *s)

@@ -13,7 +13,10 @@ struct key_set {
     bool has_overflowed;
 };
 
-struct key_set key_set_new(struct mem *mem);
+/* The limits of a set for a switch's comparison are this many times larger than the usual ones. */
+enum { KEY_SET_LARGE = 32 };
+
+struct key_set key_set_new(struct mem *mem, uint32_t scale);
 /* Empties the set and frees its memory. */
 void key_set_clear(struct key_set *s);
 /* Adds a key, or sets `has_overflowed`. */

@@ -7,6 +7,7 @@
 
 #include "libclient/cluster_link.h"
 #include "libclient/output/units.h"
+#include "libclient/report.h"
 
 enum { REDRAW_INTERVAL_MS = 200, SHOW_RATE_AFTER_MS = 500, BAR_CELLS = 12 };
 
@@ -60,7 +61,7 @@ static void draw_progress_line(struct progress_line *p, uint64_t now)
         fprintf(stderr, ", %.0f %%, %.0f s left", fraction * 100, s / fraction - s);
     fputs("\033[K", stderr);
     fflush(stderr);
-    p->is_visible = true;
+    progress_set_visible();
 }
 
 void progress_add(struct progress_line *p, uint64_t keys, uint64_t bytes)
@@ -81,11 +82,5 @@ void progress_show(struct progress_line *p, double fraction, const char *text)
     draw_bar(fraction);
     fprintf(stderr, "%s\033[K", text);
     fflush(stderr);
-    p->is_visible = true;
-}
-
-void progress_hide(struct progress_line *p)
-{
-    if (p->is_visible) fputs("\r\033[K", stderr);
-    p->is_visible = false;
+    progress_set_visible();
 }

@@ -8,7 +8,7 @@
 
 struct progress_line {
     const char *verb; /* Starts the line, such as "restored". */
-    bool is_visible, is_terminal;
+    bool is_terminal;
     uint64_t started_at_ms, drawn_at_ms;
     uint64_t keys, bytes;             /* Work done so far. */
     uint64_t total_keys, total_bytes; /* Expected totals, or 0 if unknown. */
@@ -20,7 +20,5 @@ struct progress_line progress_begin(const char *verb, uint64_t total_keys, uint6
 void progress_add(struct progress_line *p, uint64_t keys, uint64_t bytes);
 /* Redraws the line with a bar that shows `fraction` (from 0 to 1), and with the caller's text. */
 void progress_show(struct progress_line *p, double fraction, const char *text);
-/* Erases the line. Call this before printing any other message. */
-void progress_hide(struct progress_line *p);
 /* Returns the seconds since progress_begin(). */
 double progress_elapsed_seconds(const struct progress_line *p);

@@ -4,7 +4,6 @@
  * commands (apply.h). The import keeps no state of its own: after a restart, it continues
  * from the position that is stored in sennit. */
 #include <stdio.h>
-#include <stdlib.h>
 #include <sys/mman.h>
 #include <unistd.h>
 
@@ -46,6 +45,7 @@ struct live_import {
     /* The stored position is ignored, because a new snapshot is required and loading has not begun
      * yet. The cause is --overwrite, or that sennit `has_lost_writes`. */
     bool ignores_position, has_lost_writes;
+    struct import_target target;      /* Open while a snapshot is loaded. */
     enum follow_outcome load_outcome; /* Why a callback has stopped the loader. */
     struct resp_parser parser;
     struct buf unparsed;
@@ -64,14 +64,13 @@ static enum follow_outcome handle_apply_result(struct applier *a, enum apply_res
     if (result == APPLY_PROMOTED) result = apply_confirm_switch(a);
     if (result == APPLY_OK) return OUTCOME_CONTINUE;
     if (result == APPLY_POSITION_MOVED) {
-        follow_log("the position in sennit has changed; continuing from that position");
+        print_note("the position in sennit has changed; continuing from that position");
         return OUTCOME_RESTART;
     }
     if (result == APPLY_PROMOTED) {
-        follow_log("import ended: sennit now accepts the writes of clients");
+        print_note("import ended: sennit now accepts the writes of clients");
         return OUTCOME_DONE;
     }
-    follow_report_hide();
     print_problem("%s", apply_error(a));
     return OUTCOME_FAILED;
 }
@@ -91,7 +90,7 @@ static enum follow_outcome read_stored_position(struct live_import *f, struct ap
 
 static enum follow_outcome require_new_snapshot(struct live_import *f, const char *cause)
 {
-    follow_log("%s, so imported writes may be lost; loading a new snapshot", cause);
+    print_note("%s, so imported writes may be lost; loading a new snapshot", cause);
     f->ignores_position = f->has_lost_writes = true;
     return OUTCOME_RESTART;
 }
@@ -134,15 +133,10 @@ static uint32_t read_snapshot_stream_db(struct live_import *f, int fd, size_t si
     return (uint32_t)database;
 }
 
-struct snapshot_load {
-    struct live_import *import;
-    struct import_target target;
-};
-
 /* Stops the loader if the receiver has failed, or has begun a newer snapshot. */
 static bool snapshot_is_current(void *context)
 {
-    struct live_import *f = ((struct snapshot_load *)context)->import;
+    struct live_import *f = context;
     const struct receiver_status status = receiver_status(f->receiver);
 
     if (!status.has_failed && !status.has_new_snapshot) return true;
@@ -152,7 +146,7 @@ static bool snapshot_is_current(void *context)
 
 static bool start_reporting(void *context)
 {
-    struct live_import *f = ((struct snapshot_load *)context)->import;
+    struct live_import *f = context;
 
     if (f->reporter == NULL) f->reporter = job_reporter_start(f->options);
     job_reporter_update(f->reporter, true, -1);
@@ -162,8 +156,7 @@ static bool start_reporting(void *context)
 /* Deletes the keys of an earlier snapshot, now that the new one is known to be valid. */
 static bool prepare_for_snapshot(void *context)
 {
-    struct snapshot_load *load = context;
-    struct live_import *f = load->import;
+    struct live_import *f = context;
     struct import_position state;
     enum follow_outcome outcome = read_stored_position(f, f->applier, &state);
 
@@ -175,9 +168,7 @@ static bool prepare_for_snapshot(void *context)
     }
     start_reporting(context);
     f->replaces_promoted = f->ignores_position = f->has_lost_writes = false;
-    load->target.link.on_connect = link_enable_import;
-    if (link_reconnect(&load->target.link)) return import_target_refresh(&load->target);
-    return print_failure("%s", load->target.link.error);
+    return import_target_enable_import(&f->target);
 }
 
 /* Checks that the hash slots have not moved while the snapshot was made. With --follow, the
@@ -206,7 +197,6 @@ static enum follow_outcome load_snapshot(struct live_import *f,
                                          const struct receiver_item *snapshot)
 {
     const bool follows = f->applier != NULL;
-    struct snapshot_load load = {.import = f};
     const struct import_request request = {.fd = snapshot->snapshot_fd,
                                            .name = "the source's snapshot",
                                            .overwrite = follows || f->options->overwrite,
@@ -217,7 +207,7 @@ static enum follow_outcome load_snapshot(struct live_import *f,
                                            .applier = follows ? f->applier : NULL,
                                            .on_validated = follows ? prepare_for_snapshot
                                                                    : start_reporting,
-                                           .context = &load};
+                                           .context = f};
     struct import_options options = *f->options;
     struct import_result result;
 
@@ -229,14 +219,14 @@ static enum follow_outcome load_snapshot(struct live_import *f,
         if (options.target.server.port != 0)
             options.target.server = apply_current_server(f->observer);
     }
-    follow_report_hide();
+    progress_hide();
     if (!follows && f->has_slots && !check_slots_unchanged(f)) return OUTCOME_FAILED;
     restart_parser(f, snapshot->offset);
     f->has_used_psync = true;
     f->load_outcome = OUTCOME_FAILED;
-    const bool is_loaded = import_target_open(&load.target, &options, &f->mem) &&
-                           import_load_rdb(&load.target, &request, &result);
-    import_target_close(&load.target);
+    const bool is_loaded = import_target_open(&f->target, &options, &f->mem) &&
+                           import_load_rdb(&f->target, &request, &result);
+    import_target_close(&f->target);
     if (!is_loaded) return f->load_outcome;
     import_print_result(f->options, &result);
     fflush(stdout);
@@ -261,7 +251,7 @@ static enum follow_outcome apply_commands(struct live_import *f)
         const enum resp_result found = psync_parse_command(&f->parser, in, &parsed);
         if (found == RESP_INCOMPLETE) break;
         if (found != RESP_COMMAND) {
-            follow_log("invalid replication stream at offset %llu: %s",
+            print_note("invalid replication stream at offset %llu: %s",
                        (unsigned long long)f->offset, parsed.error);
             return OUTCOME_FAILED;
         }
@@ -312,7 +302,7 @@ static enum follow_outcome handle_next_receiver_event(struct live_import *f)
     if (f->options->method != IMPORT_METHOD_AUTO || f->has_used_psync ||
         !receiver_status(f->receiver).is_psync_refused)
         return OUTCOME_FAILED;
-    follow_log("the source does not allow PSYNC; importing with SCAN and DUMP instead");
+    print_note("the source does not allow PSYNC; importing with SCAN and DUMP instead");
     return OUTCOME_USE_SCAN;
 }
 
@@ -357,7 +347,7 @@ static enum follow_outcome follow_source(struct live_import *f)
 
     if (outcome != OUTCOME_CONTINUE) return outcome;
     if (state.needs_snapshot)
-        follow_log("an earlier import has ended before it had copied some keys; loading a new "
+        print_note("an earlier import has ended before it had copied some keys; loading a new "
                    "snapshot");
     f->ignores_position |= state.needs_snapshot;
     state.offset = state.applied_offset;
@@ -399,19 +389,14 @@ static bool check_stored_position(struct live_import *f)
 static bool open_appliers(struct live_import *f, struct import_source *s,
                           const struct source_info *info)
 {
-    uint32_t n;
-    struct source_master *masters = source_list_masters(s, info, &n);
+    struct source_master own;
+    uint64_t layout;
 
-    if (masters == NULL) return source_print_error(s);
-    const struct source_master *own = masters;
-    while (!own->is_source)
-        own++;
-    if (info->is_cluster) source_locator_set_slots(f->options->locator, own, NULL);
-    memcpy(f->slots, own->slots, sizeof f->slots);
-    f->applier = apply_open(f->options, own->position_name, info->is_cluster ? own->slots : NULL);
-    if (f->applier != NULL) f->observer = apply_open(f->options, own->position_name, NULL);
-    const uint64_t layout = redis_cluster_hash_layout(masters, n);
-    free(masters);
+    if (!source_find_own_master(s, info, &own, &layout)) return source_print_error(s);
+    if (info->is_cluster) source_locator_set_slots(f->options->locator, &own, NULL);
+    memcpy(f->slots, own.slots, sizeof f->slots);
+    f->applier = apply_open(f->options, own.position_name, info->is_cluster ? own.slots : NULL);
+    if (f->applier != NULL) f->observer = apply_open(f->options, own.position_name, NULL);
     if (f->observer == NULL || !check_stored_position(f)) return false;
     if (info->has_redisjson) apply_expect_redisjson(f->applier);
     if (info->is_cluster && apply_use_slot_layout(f->applier, layout) != APPLY_OK)
@@ -419,7 +404,7 @@ static bool open_appliers(struct live_import *f, struct import_source *s,
     /* Only warn, because the operator may keep Sentinel running until just before `sennit import
      * --switch`. */
     if (f->options->sentinel_master == NULL && !source_check_no_sentinel(s) && !s->is_permanent)
-        follow_log("warning: %s", s->error);
+        print_note("warning: %s", s->error);
     return true;
 }
 
@@ -431,12 +416,12 @@ static bool prepare_single_snapshot(struct live_import *f, struct import_source 
     import_target_close(&target);
     if (!is_open || !f->has_slots) return is_open;
     if (!f->options->all_masters)
-        follow_log("%s is a node of a Redis Cluster; add --all-masters, or run one import for "
+        print_note("%s is a node of a Redis Cluster; add --all-masters, or run one import for "
                    "each master",
                    s->address);
     if (redis_cluster_read_served_slots(s, f->slots)) return true;
     if (!s->is_open || !s->is_permanent || s->has_moved_slots) return source_print_error(s);
-    follow_log("warning: %s; without +cluster, the import cannot recognize keys in hash slots that "
+    print_note("warning: %s; without +cluster, the import cannot recognize keys in hash slots that "
                "the node does not own, and imports them too",
                s->error);
     f->has_slots = false;
@@ -447,7 +432,7 @@ static enum follow_outcome handle_psync_obstacle(const struct live_import *f, co
 {
     const bool may_scan = f->options->method == IMPORT_METHOD_AUTO;
 
-    follow_log("%s; %s", obstacle,
+    print_note("%s; %s", obstacle,
                may_scan ? "importing with SCAN and DUMP instead" : "use --method scan");
     return may_scan ? OUTCOME_USE_SCAN : OUTCOME_FAILED;
 }
@@ -497,8 +482,8 @@ int import_follow_main(const struct import_options *options)
     while (outcome == OUTCOME_RESTART)
         outcome = follow_source(&f);
     job_reporter_finish(f.reporter, outcome != OUTCOME_FAILED);
-    if (f.applier != NULL) apply_close(f.applier);
-    if (f.observer != NULL) apply_close(f.observer);
+    apply_close(f.applier);
+    apply_close(f.observer);
     resp_parser_free(&f.parser);
     buf_free(&f.unparsed);
     if (outcome == OUTCOME_USE_SCAN) return scan_import_main(options);

@@ -2,7 +2,6 @@
 /* Imports an RDB file, and waits for the servers. */
 #include "migrate/import.h"
 
-#include <stdio.h>
 #include <string.h>
 #include <unistd.h>
 
@@ -46,7 +45,7 @@ static void wait_for_server(const struct cli_target *target, bool waits_for_load
     if (target->alternatives != NULL && target->alternatives->n > 1) return;
     endpoint_format(&target->server, address);
     for (bool is_first = true; is_unavailable(target, &c, &is_loading); is_first = false) {
-        if (is_first) fprintf(stderr, "sennit: waiting for %s: %s\n", address, c.error);
+        if (is_first) print_note("waiting for %s: %s", address, c.error);
         if (is_loading && waits_for_loading) retry = retry_begin(START_WAIT_MS, START_PAUSE_MS);
         if (!retry_wait(&retry)) return;
     }

@@ -4,10 +4,10 @@
 
 #include "backup/metadata.h"
 #include "base/hash.h"
+#include "libclient/reply_text.h"
 #include "libclient/report.h"
 #include "meta/users.h"
 #include "migrate/apply/provenance.h"
-#include "migrate/source/reply_text.h"
 
 struct entry {
     struct bytes name;
@@ -16,8 +16,8 @@ struct entry {
 
 static bool next_entry(struct cursor *in, struct entry *e)
 {
-    return cursor_remaining(in) > 0 && get_blob(in, &e->name) &&
-           get_u64(in, &e->created_revision) && get_u64(in, &e->definition);
+    return get_blob(in, &e->name) && get_u64(in, &e->created_revision) &&
+           get_u64(in, &e->definition);
 }
 
 static void put_entry(struct buf *entries, struct entry e)
@@ -27,16 +27,8 @@ static void put_entry(struct buf *entries, struct entry e)
     buf_put_u64(entries, e.definition);
 }
 
-static bool find_user(struct bytes record, struct bytes name, struct meta_user *out)
-{
-    for (struct cursor in = meta_users_cursor(record); meta_users_next(&in, out);)
-        if (bytes_equal(out->name, name)) return true;
-    return false;
-}
-
 static bool find_entry(const struct imported_users *u, struct bytes name, struct entry *out)
 {
-    if (u->entries.len == 0) return false;
     for (struct cursor in = cursor_of(buf_bytes(&u->entries)); next_entry(&in, out);)
         if (bytes_equal(out->name, name)) return true;
     return false;
@@ -60,8 +52,8 @@ static bool match_entries(struct imported_users *u)
         return print_failure("cannot read sennit's users: %s", u->link->error);
     u->is_available &= !is_denied && meta_users_is_valid(buf_bytes(&u->existing));
     for (struct cursor in = cursor_of(buf_bytes(&u->entries));
-         u->is_available && u->entries.len > 0 && next_entry(&in, &e);)
-        if (find_user(buf_bytes(&u->existing), e.name, &user) &&
+         u->is_available && next_entry(&in, &e);)
+        if (meta_users_find(buf_bytes(&u->existing), e.name, &user) &&
             (e.created_revision != 0 ? e.created_revision == user.created_revision
                                      : e.definition == hash64(user.encoded)))
             put_entry(&entries, (struct entry){e.name, user.created_revision, e.definition});
@@ -89,7 +81,7 @@ bool imported_users_open(struct imported_users *u, struct cluster_link *link,
 
 void imported_users_close(struct imported_users *u)
 {
-    if (u->applier != NULL) apply_close(u->applier);
+    apply_close(u->applier);
     buf_free(&u->entries);
     buf_free(&u->existing);
     buf_free(&u->created);
@@ -145,7 +137,7 @@ static bool create_users(struct imported_users *u, struct bytes wanted)
     struct meta_user user, unused;
 
     for (struct cursor in = meta_users_cursor(wanted); meta_users_next(&in, &user);) {
-        if (find_user(buf_bytes(&u->existing), user.name, &unused)) continue;
+        if (meta_users_find(buf_bytes(&u->existing), user.name, &unused)) continue;
         put_entry(&u->entries, (struct entry){user.name, 0, hash64(user.encoded)});
         buf_put_line(&u->created, user.name);
     }
@@ -165,7 +157,7 @@ static bool replace_users(struct imported_users *u, struct bytes wanted)
             buf_put_line(&u->replaced, user.name);
     if (u->replaced.len == 0) return true;
     for (struct cursor in = cursor_of(buf_bytes(&u->entries)); next_entry(&in, &e);) {
-        if (find_user(wanted, e.name, &user)) e.definition = hash64(user.encoded);
+        if (meta_users_find(wanted, e.name, &user)) e.definition = hash64(user.encoded);
         put_entry(&entries, e);
     }
     buf_free(&u->entries);
@@ -179,9 +171,8 @@ static bool delete_users(struct imported_users *u, struct bytes wanted)
     struct meta_user unused;
     struct entry e;
 
-    if (u->entries.len == 0) return true;
     for (struct cursor in = cursor_of(buf_bytes(&u->entries)); next_entry(&in, &e);) {
-        if (find_user(wanted, e.name, &unused)) continue;
+        if (meta_users_find(wanted, e.name, &unused)) continue;
         if (!metadata_delete_user(u->link, u->entries.mem, e.name))
             return print_failure("cannot delete a user: %s", u->link->error);
         buf_put_line(&u->deleted, e.name);

@@ -148,9 +148,8 @@ static bool run_for_all_masters(const struct server_import *all)
         ok = ok && inspect_masters(all, NULL);
         if (!options->json && ok) printf("finished all masters: %u\n", all->n_masters);
         if (ok && options->dry_run)
-            fputs("sennit: warning: each master was checked alone; together, their keys may still "
-                  "exceed a size limit\n",
-                  stderr);
+            print_note("warning: each master was checked alone; together, their keys may still "
+                       "exceed a size limit");
         if (!ok && options->action == IMPORT_SNAPSHOT)
             print_problem("the import of the Redis Cluster is not complete");
     }

@@ -2,15 +2,17 @@
 /* Implements the migration of ACL users. See users.h. */
 #include "migrate/actions/users.h"
 
+#include <stdio.h>
+
 #include "acl/check.h"
 #include "backup/load.h"
 #include "backup/metadata.h"
 #include "data/category.h"
+#include "libclient/reply_text.h"
 #include "libclient/report.h"
 #include "meta/users.h"
 #include "migrate/actions/imported_users.h"
 #include "migrate/convert/user_rules.h"
-#include "migrate/source/reply_text.h"
 
 enum { NAMES_SHOWN_MAX = 50 };
 
@@ -29,13 +31,6 @@ struct user_migration {
 };
 
 /* ---- lists of lines ---- */
-
-static bool has_line(const struct buf *lines, struct bytes line)
-{
-    for (struct bytes rest = buf_bytes(lines); rest.len > 0;)
-        if (bytes_equal(next_token(&rest, '\n'), line)) return true;
-    return false;
-}
 
 /* Splits "user NAME RULE..." and returns the name. */
 static struct bytes split_user_line(struct bytes line, struct bytes *rules)
@@ -128,7 +123,7 @@ bool source_users_read(struct source_users *u, struct import_source *s,
     if (reply == NULL) memcpy(u->error, s->error, sizeof u->error);
     for (uint32_t i = 0; reply != NULL && i < reply->n; i++) {
         const struct bytes line = value_text(reply + 1 + i);
-        if (!has_line(&u->lines, line)) buf_put_line(&u->lines, line);
+        if (!text_has_line(buf_bytes(&u->lines), line)) buf_put_line(&u->lines, line);
     }
     if (options->users && !u->has_commands) read_commands(&u->commands, s);
     u->has_commands = true;
@@ -365,8 +360,7 @@ bool source_users_migrate(const struct source_users *u, const struct import_opti
 
     if (!options->users) {
         if (u->error[0] != 0)
-            fprintf(stderr, "sennit: ACL users are not migrated, and cannot be listed: %s\n",
-                    u->error);
+            print_note("ACL users are not migrated, and cannot be listed: %s", u->error);
         print_names("the source has ACL users, which are not migrated", &u->lines,
                     "; add --users to create them");
         return true;

@@ -16,7 +16,6 @@
 #include "libclient/report.h"
 #include "migrate/apply/imported_libraries.h"
 #include "migrate/apply/shard_parts.h"
-#include "migrate/source/follow_report.h"
 #include "migrate/source/source.h"
 
 /* ---- opening and closing ---- */
@@ -79,6 +78,7 @@ struct applier *apply_open(const struct import_options *options, const char *sou
 
 void apply_close(struct applier *a)
 {
+    if (a == NULL) return;
     stale_keys_clear(a);
     shard_parts_clear(a);
     import_target_close(&a->target);
@@ -109,7 +109,7 @@ void apply_inspect_payload(struct applier *a, uint32_t database, struct bytes ke
     bool is_rounded;
 
     if (!rdb_inspect_json_payload(payload, &a->mem, &is_rounded, &error))
-        follow_log("key '%s' in database %" PRIu32 ": %s", load_format_key(key, text), database,
+        print_note("key '%s' in database %" PRIu32 ": %s", load_format_key(key, text), database,
                    error.text);
     else if (is_rounded)
         apply_warn_rounded_key(a, database, key);
@@ -135,14 +135,16 @@ const struct import_position *apply_last_position(const struct applier *a)
 enum apply_result apply_read_position(struct applier *a, struct import_position *out)
 {
     char stored[POSITION_TEXT_MAX];
+    struct mirror_census census;
     bool has_mirror;
 
     apply_queue_clear(a);
     if (!apply_fetch_position(a, stored, &has_mirror)) return APPLY_FAILED;
-    if (!has_mirror && stored[0] != 0 && !apply_check_any_mirror(a, &has_mirror))
-        return APPLY_FAILED;
+    const bool may_be_promoted = !has_mirror && stored[0] != 0;
+
+    if (may_be_promoted && !apply_count_mirrors(a, &census)) return APPLY_FAILED;
     apply_cache_position(a, stored);
-    if (!has_mirror && stored[0] != 0) a->committed.phase = APPLY_PHASE_PROMOTED;
+    if (may_be_promoted && census.n_mirrors == 0) a->committed.phase = APPLY_PHASE_PROMOTED;
     a->source_database = a->committed.database;
     *out = a->committed;
     return APPLY_OK;

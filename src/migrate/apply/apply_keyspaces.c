@@ -11,6 +11,7 @@
 
 #include "backup/load.h"
 #include "base/hash.h"
+#include "libclient/reply_text.h"
 #include "migrate/apply/shard_parts.h"
 
 enum { KEYSPACE_NAME_TEXT_MAX = MANIFEST_NAME_MAX + 1 };
@@ -38,7 +39,8 @@ static bool is_target_keyspace(const struct applier *a, const char *name, int64_
     return is_named_by_rule(a, name, database) || strcmp(a->position_keyspace, "default") == 0;
 }
 
-bool apply_visit_if_target(struct applier *a, const char *name, target_visitor *visit, bool *result)
+bool apply_visit_if_target(struct applier *a, const char *name, target_visitor *visit,
+                           void *context)
 {
     const struct resp_value *info = APPLY_CALL(a, 0, "KEYSPACE", "INFO", name);
 
@@ -54,98 +56,78 @@ bool apply_visit_if_target(struct applier *a, const char *name, target_visitor *
                           a, name, database < 0,
                           database < 0 ? a->position_database : (unsigned)database, &is_target))
         return false;
-    return !is_target || visit(a, name, is_mirror, result);
+    return !is_target || visit(a, (struct visited_target){name, is_mirror, context});
 }
 
 /* The keyspace that stores the position is visited before the others are listed, because a database
  * created meanwhile inherits the options of `default`. */
-enum apply_result apply_visit_targets(struct applier *a, target_visitor *visit, bool *result)
+enum apply_result apply_visit_targets(struct applier *a, target_visitor *visit, void *context)
 {
     struct owned_reply list = {0};
 
-    if (!apply_visit_if_target(a, a->position_keyspace, visit, result) ||
+    if (!apply_visit_if_target(a, a->position_keyspace, visit, context) ||
         APPLY_CALL(a, 0, "KEYSPACE", "LIST") == NULL)
         return APPLY_FAILED;
     resp_client_take_reply(&a->target.link.client, &list);
     bool ok = true;
     for (uint32_t i = 0; ok && i < list.reply->n; i++) {
-        const struct bytes text = value_text(value_array_at(list.reply, i));
         char name[KEYSPACE_NAME_TEXT_MAX];
-        snprintf(name, sizeof name, "%.*s", BYTES_ARGS(text));
+        copy_to_str(name, sizeof name, value_text(value_array_at(list.reply, i)));
         if (strcmp(name, a->position_keyspace) != 0)
-            ok = apply_visit_if_target(a, name, visit, result);
+            ok = apply_visit_if_target(a, name, visit, context);
     }
     owned_reply_free(&list);
     return ok ? APPLY_OK : APPLY_FAILED;
 }
 
-bool apply_detect_mirror(struct applier *a, const char *name, bool is_mirror, bool *any)
+/* Sends the command even to a mirror, because the reply confirms that any earlier change has taken effect. */
+static bool demote_target(struct applier *a, struct visited_target t)
 {
+    return APPLY_CALL(a, 0, "KEYSPACE", "ALTER", t.name, "MIRROR", "yes") != NULL;
+}
+
+static bool detect_client_writes(struct applier *a, struct visited_target t)
+{
+    const struct resp_value *reply = APPLY_CALL(a, 0, "MIRROR", "WRITTEN", t.name);
+    bool *written = t.context;
+
+    *written |= reply != NULL && reply->integer > 0;
+    return reply != NULL;
+}
+
+static bool reset_written_flag(struct applier *a, struct visited_target t)
+{
+    return APPLY_CALL(a, 0, "MIRROR", "RESET", t.name) != NULL;
+}
+
+bool apply_count_target(struct applier *a, struct visited_target t)
+{
+    struct mirror_census *census = t.context;
+
     (void)a;
-    (void)name;
-    *any |= is_mirror;
-    return true;
-}
-
-/* Sets a keyspace's MIRROR option to *wanted. The command is sent even if the option already has
- * that value, because the reply confirms that any earlier change has taken effect. */
-static bool set_mirror_option(struct applier *a, const char *name, bool is_mirror, bool *wanted)
-{
-    (void)is_mirror;
-    return APPLY_CALL(a, 0, "KEYSPACE", "ALTER", name, "MIRROR", *wanted ? "yes" : "no") != NULL;
-}
-
-static bool detect_client_writes(struct applier *a, const char *name, bool is_mirror, bool *written)
-{
-    const struct resp_value *reply = APPLY_CALL(a, 0, "MIRROR", "WRITTEN", name);
-
-    (void)is_mirror;
-    *written |= reply != NULL && reply->integer > 0;
-    return reply != NULL;
-}
-
-static bool reset_written_flag(struct applier *a, const char *name, bool is_mirror, bool *written)
-{
-    const struct resp_value *reply = APPLY_CALL(a, 0, "MIRROR", "RESET", name);
-
-    (void)is_mirror;
-    *written |= reply != NULL && reply->integer > 0;
-    return reply != NULL;
-}
-
-bool apply_check_any_mirror(struct applier *a, bool *any)
-{
-    *any = false;
-    return apply_visit_targets(a, apply_detect_mirror, any) == APPLY_OK;
-}
-
-static bool count_target(struct applier *a, const char *name, bool is_mirror, bool *unused)
-{
-    (void)unused;
-    a->census.n_mirrors += is_mirror;
-    if (!is_mirror) snprintf(a->census.writable, sizeof a->census.writable, "%s", name);
+    census->n_mirrors += t.is_mirror;
+    if (!t.is_mirror) snprintf(census->writable, sizeof census->writable, "%s", t.name);
     return true;
 }
 
 bool apply_count_mirrors(struct applier *a, struct mirror_census *out)
 {
-    a->census = (struct mirror_census){0};
-    const bool ok = apply_visit_targets(a, count_target, NULL) == APPLY_OK;
-    *out = a->census;
-    return ok;
+    *out = (struct mirror_census){0};
+    return apply_visit_targets(a, apply_count_target, out) == APPLY_OK;
 }
 
 /* Sends MIRROR no on a connection of its own, without waiting for the reply. Clears
  * *is_complete if the command could not be sent. */
-static bool begin_promotion(struct applier *a, const char *name, bool is_mirror, bool *is_complete)
+static bool begin_promotion(struct applier *a, struct visited_target t)
 {
     const struct cluster_link *l = &a->target.link;
+    bool *is_complete = t.context;
 
-    (void)is_mirror;
     if (a->n_promotions < PROMOTIONS_MAX) {
         struct resp_client *c = &a->promotion_clients[a->n_promotions];
         if (resp_client_open(c, &l->servers[l->current], CALL_TIMEOUT_MS, l->target.credentials) &&
-            resp_client_send_command(c, COMMAND_WORDS("KEYSPACE", "ALTER", name, "MIRROR", "no"))) {
+            resp_client_send_command(c,
+                                     COMMAND_WORDS("KEYSPACE", "ALTER", t.name, "MIRROR", "no"))) {
             a->n_promotions++;
             return true;
         }
@@ -155,9 +137,12 @@ static bool begin_promotion(struct applier *a, const char *name, bool is_mirror,
     return true;
 }
 
-static bool finish_promotion(struct applier *a, const char *name, bool is_mirror, bool *is_complete)
+static bool finish_promotion(struct applier *a, struct visited_target t)
 {
-    return (*is_complete && !is_mirror) || set_mirror_option(a, name, is_mirror, &(bool){false});
+    const bool *is_complete = t.context;
+
+    return (*is_complete && !t.is_mirror) ||
+           APPLY_CALL(a, 0, "KEYSPACE", "ALTER", t.name, "MIRROR", "no") != NULL;
 }
 
 enum apply_result apply_await_multi_replicas(struct applier *a)
@@ -190,7 +175,7 @@ enum apply_result apply_promote_keyspaces(struct applier *a)
 
 enum apply_result apply_demote_keyspaces(struct applier *a)
 {
-    return apply_visit_targets(a, set_mirror_option, &(bool){true});
+    return apply_visit_targets(a, demote_target, NULL);
 }
 
 enum apply_result apply_check_client_writes(struct applier *a, bool *written)
@@ -218,11 +203,9 @@ bool apply_slots_contain_key(const uint8_t *slots, struct bytes key)
     return (slots[slot / 8] >> slot % 8 & 1) != 0;
 }
 
-static bool record_target_name(struct applier *a, const char *name, bool is_mirror, bool *unused)
+static bool record_target_name(struct applier *a, struct visited_target t)
 {
-    (void)is_mirror;
-    (void)unused;
-    buf_put_blob(&a->target_names, bytes_of_str(name));
+    buf_put_line(&a->target_names, bytes_of_str(t.name));
     return true;
 }
 
@@ -235,15 +218,6 @@ static enum apply_result prepare_scan(struct applier *a)
     return apply_visit_targets(a, record_target_name, NULL);
 }
 
-static bool is_multi_target(const struct applier *a, const char *keyspace)
-{
-    struct bytes name;
-
-    for (struct cursor in = cursor_of(buf_bytes(&a->target_names)); get_blob(&in, &name);)
-        if (bytes_equal_str(name, keyspace)) return true;
-    return false;
-}
-
 static bool key_matches_filter(const struct applier *a, const struct key_filter *f,
                                struct bytes key)
 {
@@ -251,7 +225,9 @@ static bool key_matches_filter(const struct applier *a, const struct key_filter 
     const char *prefix = import_target_key_prefix(&a->target, f->database, key);
     const struct bytes original = {key.at + strlen(prefix), key.len - strlen(prefix)};
 
-    return (k->mode == TARGET_MULTI ? is_multi_target(a, k->name) : k->mode != TARGET_PAXOS) &&
+    return (k->mode == TARGET_MULTI
+                ? text_has_line(buf_bytes(&a->target_names), bytes_of_str(k->name))
+                : k->mode != TARGET_PAXOS) &&
            is_target_keyspace(a, k->name, k->has_prefix ? -1 : (int64_t)k->database) &&
            (f->prefix == NULL || strcmp(f->prefix, prefix) == 0) &&
            (!a->has_slots || apply_slots_contain_key(a->slots, original)) &&
@@ -298,8 +274,7 @@ static enum apply_result scan_pages(struct applier *a, const struct key_filter *
         const struct resp_value *reply = APPLY_CALL(a, f->database, "SCAN", cursor, "MATCH",
                                                     pattern, "COUNT", "1000");
         if (reply == NULL) return APPLY_FAILED;
-        const struct bytes next = value_text(value_array_at(reply, 0));
-        snprintf(cursor, sizeof cursor, "%.*s", BYTES_ARGS(next));
+        copy_to_str(cursor, sizeof cursor, value_text(value_array_at(reply, 0)));
         result = handle_scanned_keys(a, f, value_array_at(reply, 1));
         if (result == APPLY_OK && f->sweep != NULL && !f->sweep->after_page(f->sweep->context))
             break;
@@ -375,11 +350,9 @@ static bool client_list_has_other_loader(const struct applier *a, struct bytes c
 
     format_client_name_prefix(a, prefix);
     for (size_t i = 0; i < clients.len; i++) {
-        const struct bytes rest = {clients.at + i, clients.len - i};
-        if (bytes_start_with(rest, prefix) &&
-            !bytes_start_with((struct bytes){rest.at + strlen(prefix), rest.len - strlen(prefix)},
-                              a->loader_id))
-            return true;
+        struct bytes rest = {clients.at + i, clients.len - i};
+
+        if (bytes_skip_prefix(&rest, prefix) && !bytes_start_with(rest, a->loader_id)) return true;
     }
     return false;
 }
@@ -445,6 +418,6 @@ enum apply_result apply_begin_snapshot(struct applier *a)
     if (result == APPLY_OK) result = apply_record_epochs(a);
     if (result == APPLY_OK) result = apply_record_slot_layout(a);
     if (result == APPLY_OK) result = apply_delete_source_keys(a, NULL);
-    if (result == APPLY_OK) result = apply_visit_targets(a, reset_written_flag, &(bool){false});
+    if (result == APPLY_OK) result = apply_visit_targets(a, reset_written_flag, NULL);
     return result;
 }

@@ -5,8 +5,9 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+#include "base/text.h"
+#include "libclient/report.h"
 #include "migrate/apply/shard_parts.h"
-#include "migrate/source/follow_report.h"
 
 enum {
     RETRY_PAUSE_MS = 20,
@@ -43,13 +44,6 @@ static void set_error_from_reply(struct applier *a, const struct resp_value *rep
     a->error[len] = 0;
 }
 
-static bool reply_matches_error(const struct resp_value *reply, enum error_code code)
-{
-    const struct bytes text = bytes_of_str(error_by_code(code)->text);
-
-    return reply->text.len >= text.len && memcmp(reply->text.at, text.at, text.len) == 0;
-}
-
 static bool runs_until_stopped(const struct applier *a)
 {
     return a->target.options->action == IMPORT_FOLLOW;
@@ -71,7 +65,7 @@ bool apply_wait_to_retry(struct applier *a)
         a->retry = retry_begin(a->patience_ms, RETRY_PAUSE_MS);
     if (runs_until_stopped(a) && now >= a->log_wait_ms) {
         a->log_wait_ms = now + LOG_INTERVAL_MS;
-        follow_log("waiting for sennit: %s", a->error);
+        print_note("waiting for sennit: %s", a->error);
     }
     return retry_wait(&a->retry);
 }
@@ -83,8 +77,11 @@ static enum batch_outcome outcome_of_error(const struct applier *a, const struct
     case ERROR_CLASS_NO_SPACE: return runs_until_stopped(a) ? BATCH_NO_SPACE : BATCH_REFUSED;
     case ERROR_CLASS_PERMANENT: break;
     }
-    if (reply_matches_error(reply, ERROR_POSITION_MOVED)) return BATCH_POSITION_MOVED;
-    return reply_matches_error(reply, ERROR_NOT_MIRROR) ? BATCH_NOT_MIRROR : BATCH_REFUSED;
+    if (bytes_start_with(reply->text, error_by_code(ERROR_POSITION_MOVED)->text))
+        return BATCH_POSITION_MOVED;
+    if (bytes_start_with(reply->text, error_by_code(ERROR_NOT_MIRROR)->text))
+        return BATCH_NOT_MIRROR;
+    return BATCH_REFUSED;
 }
 
 static bool should_retry(struct applier *a, enum batch_outcome outcome)
@@ -102,10 +99,9 @@ static void append_command(struct applier *a, const struct bytes *args, uint32_t
 
 void apply_txn_select_database(struct applier *a, unsigned database)
 {
-    char number[16];
+    char number[I64_TEXT_MAX];
 
-    snprintf(number, sizeof number, "%u", database);
-    append_command(a, (const struct bytes[]){BYTES_OF("SELECT"), bytes_of_str(number)}, 2);
+    append_command(a, WORDS(BYTES_OF("SELECT"), format_i64_as_bytes(number, database)));
 }
 
 static void begin_request(struct applier *a, unsigned database)
@@ -114,20 +110,12 @@ static void begin_request(struct applier *a, unsigned database)
     apply_txn_select_database(a, database);
 }
 
-static void close_failed_connection(struct applier *a)
-{
-    (void)apply_fail(a, "%s", a->target.link.client.error);
-    link_close(&a->target.link);
-}
-
 static void send_request(struct applier *a)
 {
     struct cluster_link *l = &a->target.link;
 
-    if (!l->is_open && !link_reconnect(l))
+    if (!(l->is_open || link_reconnect(l)) || !link_send(l, buf_bytes(&a->request)))
         (void)apply_fail(a, "%s", l->error);
-    else if (!resp_client_send(&l->client, buf_bytes(&a->request)))
-        close_failed_connection(a);
 }
 
 /* Returns the last reply to the request, or NULL if the connection has failed. Sets the
@@ -139,8 +127,8 @@ static const struct resp_value *receive_replies(struct applier *a, enum batch_ou
 
     *outcome = BATCH_COMMITTED;
     for (uint32_t i = 0; l->is_open && i < a->n_replies; i++) {
-        if (!resp_client_receive(&l->client, &reply)) {
-            close_failed_connection(a);
+        if ((reply = link_receive(l)) == NULL) {
+            (void)apply_fail(a, "%s", l->error);
         } else if (reply->kind == VALUE_ERROR && *outcome == BATCH_COMMITTED) {
             set_error_from_reply(a, reply);
             *outcome = outcome_of_error(a, reply);
@@ -148,10 +136,7 @@ static const struct resp_value *receive_replies(struct applier *a, enum batch_ou
     }
     if (!l->is_open) *outcome = BATCH_UNKNOWN;
     /* The server may be partitioned from the others, so try the next one. */
-    if (l->is_open && *outcome == BATCH_UNKNOWN && a->retry.deadline_ms != 0) {
-        link_close(l);
-        l->current = (l->current + 1) % l->n_servers;
-    }
+    if (l->is_open && *outcome == BATCH_UNKNOWN && a->retry.deadline_ms != 0) link_avoid_server(l);
     return l->is_open ? reply : NULL;
 }
 
@@ -185,17 +170,15 @@ const struct resp_value *apply_call_pipeline(struct applier *a, unsigned databas
     return run_request(a);
 }
 
-const struct resp_value *apply_call_strings(struct applier *a, unsigned database,
+const struct resp_value *apply_call_strings(struct applier *a, unsigned database, int n,
                                             const char *const *words)
 {
     struct bytes args[CALL_ARGS_MAX];
-    uint32_t n = 0;
 
-    for (; words[n] != NULL; n++) {
-        check(n < CALL_ARGS_MAX);
-        args[n] = bytes_of_str(words[n]);
-    }
-    return apply_call(a, database, args, n);
+    check(n <= CALL_ARGS_MAX);
+    for (int i = 0; i < n; i++)
+        args[i] = bytes_of_str(words[i]);
+    return apply_call(a, database, args, (uint32_t)n);
 }
 
 /* ---- transactions ---- */
@@ -204,12 +187,9 @@ void apply_txn_begin_at(struct applier *a, unsigned database, const char *name, 
                         const char *next)
 {
     begin_request(a, database);
-    append_command(a, (const struct bytes[]){BYTES_OF("MULTI")}, 1);
-    append_command(a,
-                   (const struct bytes[]){BYTES_OF("MIRROR"), BYTES_OF("ADVANCE"),
-                                          bytes_of_str(name), bytes_of_str(old),
-                                          bytes_of_str(next)},
-                   5);
+    append_command(a, WORDS(BYTES_OF("MULTI")));
+    append_command(a, WORDS(BYTES_OF("MIRROR"), BYTES_OF("ADVANCE"), bytes_of_str(name),
+                            bytes_of_str(old), bytes_of_str(next)));
 }
 
 void apply_txn_begin(struct applier *a, const char *next)
@@ -219,7 +199,7 @@ void apply_txn_begin(struct applier *a, const char *next)
 
 void apply_txn_send(struct applier *a)
 {
-    append_command(a, (const struct bytes[]){BYTES_OF("EXEC")}, 1);
+    append_command(a, WORDS(BYTES_OF("EXEC")));
     send_request(a);
 }
 
@@ -310,6 +290,15 @@ void apply_cache_position(struct applier *a, const char *text)
     memmove(a->position_text, text, strlen(text) + 1);
 }
 
+bool apply_fetch_stored(struct applier *a, unsigned database, const char *name, char *out,
+                        size_t size)
+{
+    const struct resp_value *reply = APPLY_CALL(a, database, "MIRROR", "POSITION", name);
+
+    if (reply != NULL) copy_to_str(out, size, reply->text);
+    return reply != NULL;
+}
+
 bool apply_fetch_position(struct applier *a, char text[POSITION_TEXT_MAX], bool *is_mirror)
 {
     const struct resp_value *reply = APPLY_CALL(a, 0, "KEYSPACE", "INFO", a->position_keyspace);
@@ -323,8 +312,5 @@ bool apply_fetch_position(struct applier *a, char text[POSITION_TEXT_MAX], bool 
         database = value_map_get(reply, "database");
     }
     a->position_database = database != NULL ? (unsigned)database->integer : 0;
-    reply = APPLY_CALL(a, a->position_database, "MIRROR", "POSITION", a->position_name);
-    if (reply == NULL) return false;
-    snprintf(text, POSITION_TEXT_MAX, "%.*s", BYTES_ARGS(reply->text));
-    return true;
+    return apply_fetch_stored(a, a->position_database, a->position_name, text, POSITION_TEXT_MAX);
 }

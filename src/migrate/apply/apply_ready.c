@@ -67,7 +67,7 @@ static bool check_shards(struct applier *a, const char *keyspace)
 
 /* Checks the keyspace's size against its limit. Keyspaces without MAXMEMORY share one limit, so
  * their sizes are added up in a->shared_bytes. */
-static bool check_size_limit(struct applier *a, const char *keyspace)
+static bool check_size_limit(struct applier *a, const char *keyspace, uint64_t *shared_bytes)
 {
     const struct resp_value *info = APPLY_CALL(a, 0, "KEYSPACE", "INFO", keyspace);
     struct buf options = buf_new(&a->mem);
@@ -77,7 +77,7 @@ static bool check_size_limit(struct applier *a, const char *keyspace)
     buf_put_u8(&options, 0);
     const struct policy to = policy_from_text(&a->mem, (const char *)options.at);
     uint64_t bytes = row_get_count(info, "data_size");
-    if (policy_shares_server_limit(&to)) bytes = a->shared_bytes += bytes;
+    if (policy_shares_server_limit(&to)) bytes = *shared_bytes += bytes;
     const struct move move = {.kind = MOVE_IMPORT,
                               .keyspace = keyspace,
                               .to = &to,
@@ -119,19 +119,19 @@ static bool check_meta_leader(struct applier *a)
     return false;
 }
 
-static bool check_keyspace(struct applier *a, const char *name, bool is_mirror, bool *unused)
+static bool check_keyspace(struct applier *a, struct visited_target t)
 {
-    (void)unused;
-    if (check_not_resharding(a, name) &&
-        (!is_mirror || (check_shards(a, name) && check_size_limit(a, name))))
+    if (check_not_resharding(a, t.name) &&
+        (!t.is_mirror || (check_shards(a, t.name) && check_size_limit(a, t.name, t.context))))
         return true;
-    (void)apply_fail(a, "keyspace '%s' could not accept writes: %s", name, a->error);
+    (void)apply_fail(a, "keyspace '%s' could not accept writes: %s", t.name, a->error);
     return false;
 }
 
 enum apply_result apply_check_ready(struct applier *a)
 {
-    a->shared_bytes = 0;
+    uint64_t shared_bytes = 0; /* The size of the targets that have EVICT but no MAXMEMORY. */
+
     if (!check_meta_leader(a) || apply_await_multi_replicas(a) != APPLY_OK) return APPLY_FAILED;
-    return apply_visit_targets(a, check_keyspace, NULL);
+    return apply_visit_targets(a, check_keyspace, &shared_bytes);
 }

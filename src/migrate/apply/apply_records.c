@@ -10,6 +10,7 @@
 #include <stdlib.h>
 
 #include "base/hash.h"
+#include "base/text.h"
 #include "migrate/apply/apply_state.h"
 #include "migrate/source/source.h"
 
@@ -17,12 +18,7 @@ enum { RECORD_NAME_MAX = POSITION_TEXT_MAX + 32, RECORD_VALUE_MAX = 24, WRITE_AT
 
 static bool read_record(struct applier *a, const char *name, char value[RECORD_VALUE_MAX])
 {
-    const struct resp_value *reply = APPLY_CALL(a, a->position_database, "MIRROR", "POSITION",
-                                                name);
-
-    if (reply == NULL) return false;
-    snprintf(value, RECORD_VALUE_MAX, "%.*s", BYTES_ARGS(reply->text));
-    return true;
+    return apply_fetch_stored(a, a->position_database, name, value, RECORD_VALUE_MAX);
 }
 
 /* A repeated MIRROR ADVANCE fails, so the record is read again after a failure. */
@@ -117,19 +113,19 @@ enum apply_result apply_record_slot_layout(struct applier *a)
 
 /* Compares the epoch in a row of SHARD LIST with its record. If the epoch is newer, either updates
  * the record, or sets *is_lost if the import writes to the shard. */
-static bool compare_epoch(struct applier *a, const struct resp_value *row, bool *is_lost)
+static bool compare_epoch(struct applier *a, const struct resp_value *row,
+                          struct mirror_census *lost)
 {
     const uint64_t epoch = row_get_count(row, "epoch");
-    const struct bytes text = row_get_text(row, "keyspace");
     char name[RECORD_NAME_MAX], value[RECORD_VALUE_MAX], keyspace[MANIFEST_NAME_MAX + 1];
 
-    snprintf(keyspace, sizeof keyspace, "%.*s", BYTES_ARGS(text));
+    copy_to_str(keyspace, sizeof keyspace, row_get_text(row, "keyspace"));
     /* Skip the meta shard, and the temporary keyspace of a resharding. */
     if (epoch == 0 || strpbrk(keyspace, "(~") != NULL) return true;
     snprintf(name, sizeof name, "%s epoch %" PRIu64, a->position_name, row_get_count(row, "shard"));
     if (!read_record(a, name, value)) return false;
     if (epoch <= strtoull(value, NULL, 10)) return true;
-    if (is_lost != NULL) return apply_visit_if_target(a, keyspace, apply_detect_mirror, is_lost);
+    if (lost != NULL) return apply_visit_if_target(a, keyspace, apply_count_target, lost);
     snprintf(value, sizeof value, "%" PRIu64, epoch);
     return write_record(a, name, value);
 }
@@ -146,21 +142,21 @@ static uint64_t hash_epochs(const struct resp_value *rows)
     return sum;
 }
 
-static enum apply_result compare_epochs(struct applier *a, bool *is_lost)
+static enum apply_result compare_epochs(struct applier *a, struct mirror_census *lost)
 {
     const struct resp_value *rows = APPLY_CALL(a, 0, "SHARD", "LIST");
     struct owned_reply list;
 
     if (rows == NULL) return APPLY_FAILED;
     const uint64_t hash = hash_epochs(rows);
-    if (hash == 0 || (is_lost != NULL && hash == a->harmless_epochs)) return APPLY_OK;
+    if (hash == 0 || (lost != NULL && hash == a->harmless_epochs)) return APPLY_OK;
     resp_client_take_reply(&a->target.link.client, &list);
     bool ok = locate_records(a, &(bool){false});
     const struct resp_value *row = list.reply + 1;
     for (uint32_t i = 0; ok && i < list.reply->n; i++, row += row->span)
-        ok = compare_epoch(a, row, is_lost);
+        ok = compare_epoch(a, row, lost);
     owned_reply_free(&list);
-    if (ok && is_lost != NULL && !*is_lost) a->harmless_epochs = hash;
+    if (ok && lost != NULL && lost->n_mirrors == 0) a->harmless_epochs = hash;
     return ok ? APPLY_OK : APPLY_FAILED;
 }
 
@@ -171,6 +167,9 @@ enum apply_result apply_record_epochs(struct applier *a)
 
 enum apply_result apply_check_lost_writes(struct applier *a, bool *is_lost)
 {
-    *is_lost = false;
-    return compare_epochs(a, is_lost);
+    struct mirror_census lost = {0};
+    const enum apply_result result = compare_epochs(a, &lost);
+
+    *is_lost = lost.n_mirrors > 0;
+    return result;
 }

@@ -105,9 +105,7 @@ struct applier {
     uint32_t n_promotions;
 
     /* The results of walks over the targets. */
-    struct mirror_census census;
     struct buf target_names;  /* A blob for each target. */
-    uint64_t shared_bytes;    /* The data size of the targets that have EVICT but no MAXMEMORY. */
     uint64_t harmless_epochs; /* The hash of the epochs that were last found to be unchanged. */
 };
 
@@ -123,10 +121,9 @@ const struct resp_value *apply_call(struct applier *a, unsigned database, const 
 const struct resp_value *apply_call_pipeline(struct applier *a, unsigned database,
                                              struct bytes commands);
 /* Works like apply_call(), for a list of strings that ends with NULL. */
-const struct resp_value *apply_call_strings(struct applier *a, unsigned database,
+const struct resp_value *apply_call_strings(struct applier *a, unsigned database, int n,
                                             const char *const *words);
-#define APPLY_CALL(a, database, ...)                                                               \
-    apply_call_strings(a, database, (const char *const[]){__VA_ARGS__, NULL})
+#define APPLY_CALL(a, database, ...) apply_call_strings(a, database, COMMAND_WORDS(__VA_ARGS__))
 /* Waits before another attempt. Returns false if the attempts have lasted too long. */
 MUST_USE bool apply_wait_to_retry(struct applier *a);
 
@@ -168,6 +165,9 @@ void apply_cache_position(struct applier *a, const char *text);
  * keyspace. */
 MUST_USE bool apply_fetch_position(struct applier *a, char text[POSITION_TEXT_MAX],
                                    bool *is_mirror);
+/* Copies the text that MIRROR POSITION returns for `name` to `out`. */
+MUST_USE bool apply_fetch_stored(struct applier *a, unsigned database, const char *name, char *out,
+                                 size_t size);
 
 /* ---- apply_queue.c: batches ---- */
 
@@ -182,20 +182,25 @@ void apply_queue_clear(struct applier *a);
 
 /* ---- apply_keyspaces.c: the targets ---- */
 
+/* A target during a walk over the targets. */
+struct visited_target {
+    const char *name;
+    bool is_mirror;
+    void *context; /* The same for the whole walk. */
+};
+
 /* A callback for each target. Returns false after setting the error. */
-typedef bool target_visitor(struct applier *a, const char *name, bool is_mirror, bool *result);
+typedef bool target_visitor(struct applier *a, struct visited_target t);
 /* Calls `visit` for each target. */
 MUST_USE enum apply_result apply_visit_targets(struct applier *a, target_visitor *visit,
-                                               bool *result);
+                                               void *context);
 /* Calls `visit` if the keyspace `name` is a target. */
 MUST_USE bool apply_visit_if_target(struct applier *a, const char *name, target_visitor *visit,
-                                    bool *result);
-/* A target_visitor that sets *any if the target is a mirror. */
-bool apply_detect_mirror(struct applier *a, const char *name, bool is_mirror, bool *any);
+                                    void *context);
+/* Adds the target to the struct mirror_census that is the context. */
+target_visitor apply_count_target;
 /* Counts the targets that are mirrors, and names one that is not. */
 MUST_USE bool apply_count_mirrors(struct applier *a, struct mirror_census *out);
-/* Sets *any if at least one target is a mirror. */
-MUST_USE bool apply_check_any_mirror(struct applier *a, bool *any);
 /* Fails unless every replica of the MODE multi mirrors soon has all imported writes. */
 MUST_USE enum apply_result apply_await_multi_replicas(struct applier *a);
 /* Deletes the source's keys in one of its databases, or in all if `only_database` is NULL. */

@@ -4,22 +4,15 @@
 
 #include <ctype.h>
 
+#include "libclient/reply_text.h"
 #include "migrate/apply/apply_state.h"
 #include "migrate/apply/provenance.h"
-#include "migrate/source/reply_text.h"
 
 /* ---- lists of names ---- */
 
-static bool has_name(struct bytes names, struct bytes name)
-{
-    while (names.len > 0)
-        if (bytes_equal(next_token(&names, '\n'), name)) return true;
-    return false;
-}
-
 static void add_name(struct buf *names, struct bytes name)
 {
-    if (name.len == 0 || has_name(buf_bytes(names), name)) return;
+    if (name.len == 0 || text_has_line(buf_bytes(names), name)) return;
     buf_put_line(names, name);
 }
 
@@ -28,7 +21,7 @@ static void add_names(struct buf *names, struct bytes from, struct bytes except)
 {
     while (from.len > 0) {
         const struct bytes name = next_token(&from, '\n');
-        if (!has_name(except, name)) add_name(names, name);
+        if (!text_has_line(except, name)) add_name(names, name);
     }
 }
 
@@ -38,8 +31,7 @@ void imported_libraries_add_name(struct buf *names, struct bytes code)
     size_t len = 0;
 
     next_token(&line, '=');
-    if (bytes_start_with(line, "\"") || bytes_start_with(line, "'"))
-        line = (struct bytes){line.at + 1, line.len - 1};
+    if (!bytes_skip_prefix(&line, "\"")) bytes_skip_prefix(&line, "'");
     while (len < line.len && (isalnum(line.at[len]) || line.at[len] == '_'))
         len++;
     add_name(names, (struct bytes){line.at, len});
@@ -58,9 +50,8 @@ static bool list_libraries(struct applier *a, struct buf *names)
 
 static bool delete_library(struct applier *a, struct bytes name)
 {
-    const struct bytes args[] = {BYTES_OF("FUNCTION"), BYTES_OF("DELETE"), name};
-
-    return apply_call(a, 0, args, 3) != NULL || strstr(a->error, "not found") != NULL;
+    return apply_call(a, 0, WORDS(BYTES_OF("FUNCTION"), BYTES_OF("DELETE"), name)) != NULL ||
+           strstr(a->error, "not found") != NULL;
 }
 
 /* Changes the record if it is available, and either exists or `creates` is set. */

@@ -9,7 +9,7 @@
 #include "base/hash.h"
 #include "data/rdb/module.h"
 #include "host/os/allocation.h"
-#include "migrate/source/follow_report.h"
+#include "libclient/report.h"
 #include "migrate/source/locator.h"
 
 enum { NAMES_MAX = 512, SOURCE_TIMEOUT_MS = 60000, SOURCE_PAUSE_MS = 200 };
@@ -82,17 +82,15 @@ static const struct resp_value *try_request(struct module_commands *m, uint32_t 
 }
 
 /* Sends `words` followed by `args`. Returns NULL and sets m->reason if no reply is possible. */
-static const struct resp_value *ask_source(struct module_commands *m, uint32_t database,
+static const struct resp_value *ask_source(struct module_commands *m, uint32_t database, int n,
                                            const char *const *words, const struct bytes *args,
                                            uint32_t n_args)
 {
     const struct retry retry = retry_begin(SOURCE_TIMEOUT_MS, SOURCE_PAUSE_MS);
     struct reply out = {&m->request, 2};
     const struct resp_value *reply;
-    uint32_t n_words = 0;
+    const uint32_t n_words = (uint32_t)n;
 
-    while (words[n_words] != NULL)
-        n_words++;
     m->request.len = 0;
     reply_array(&out, n_words + n_args);
     for (uint32_t i = 0; i < n_words + n_args; i++)
@@ -105,7 +103,7 @@ static const struct resp_value *ask_source(struct module_commands *m, uint32_t d
     return reply;
 }
 #define ASK_SOURCE(m, database, args, n_args, ...)                                                 \
-    ask_source(m, database, (const char *const[]){__VA_ARGS__, NULL}, args, n_args)
+    ask_source(m, database, COMMAND_WORDS(__VA_ARGS__), args, n_args)
 
 /* Returns whether a reply to COMMAND INFO describes a module's command. Redis hides the internal
  * commands of modules. Redis 6.2 has no flag for modules, but no write that sennit lacks. */
@@ -177,7 +175,7 @@ const char *translate_module_command(struct module_commands *m, struct translati
         const struct resp_value *info = ASK_SOURCE(m, database, args, 1, "COMMAND", "INFO");
         if (info == NULL) return m->reason;
         if (!describes_module_command(info)) return "sennit does not have this command";
-        follow_log("skipping the module command '%s'", load_format_key(args[0], text));
+        print_note("skipping the module command '%s'", load_format_key(args[0], text));
         if (m->n_known == NAMES_MAX) m->n_known = 0;
         known = &m->known[m->n_known++];
         *known = (struct known_command){.name_hash = hash};

@@ -52,14 +52,13 @@ static const struct target_keyspace *find_multi_keyspace(const struct applier *a
                : NULL;
 }
 
-bool multi_target_mark(struct applier *a, const char *name, bool is_mirror, bool *unused)
+bool multi_target_mark(struct applier *a, struct visited_target t)
 {
-    const struct target_keyspace *k = find_multi_keyspace(a, name);
+    const struct target_keyspace *k = find_multi_keyspace(a, t.name);
     char mark[POSITION_TEXT_MAX];
 
-    (void)unused;
-    if (k == NULL || !is_mirror) return true;
-    format_mark_name(name, k->has_prefix, mark);
+    if (k == NULL || !t.is_mirror) return true;
+    format_mark_name(t.name, k->has_prefix, mark);
     /* The first command fails if the mark exists, and the second unless it exists. */
     return APPLY_CALL(a, k->database, "MIRROR", "ADVANCE", mark, "", "yes") != NULL ||
            APPLY_CALL(a, k->database, "MIRROR", "ADVANCE", mark, "yes", "yes") != NULL;
@@ -77,11 +76,10 @@ static const struct resp_value *write_probe(struct applier *a, const struct mani
 
     multi_target_format_name(a, shard, "probe", name);
     snprintf(count, sizeof count, "%" PRIu32, n_others);
-    const struct bytes write[] = {BYTES_OF("MIRROR"), BYTES_OF("ADVANCE"), bytes_of_str(name),
-                                  BYTES_OF(""), BYTES_OF("")};
-    const struct bytes wait[] = {BYTES_OF("WAIT"), bytes_of_str(count), BYTES_OF(AWAIT_MS)};
-    resp_encode_command(&commands, write, 5);
-    resp_encode_command(&commands, wait, 3);
+    resp_encode_command(&commands, WORDS(BYTES_OF("MIRROR"), BYTES_OF("ADVANCE"),
+                                         bytes_of_str(name), BYTES_OF(""), BYTES_OF("")));
+    resp_encode_command(&commands,
+                        WORDS(BYTES_OF("WAIT"), bytes_of_str(count), BYTES_OF(AWAIT_MS)));
     const struct resp_value *reply = apply_call_pipeline(
         a, a->target.keyspaces[shard->keyspace].database, buf_bytes(&commands));
     buf_free(&commands);
@@ -107,15 +105,15 @@ static bool await_shard(struct applier *a, const char *keyspace, const struct ma
     return false;
 }
 
-bool multi_target_await_replicas(struct applier *a, const char *name, bool is_mirror, bool *unused)
+bool multi_target_await_replicas(struct applier *a, struct visited_target t)
 {
-    const struct target_keyspace *k = find_multi_keyspace(a, name);
+    const struct target_keyspace *k = find_multi_keyspace(a, t.name);
     const struct manifest *m = &a->target.layout;
 
-    if (k == NULL || !is_mirror) return true;
-    if (!multi_target_mark(a, name, is_mirror, unused)) return false;
+    if (k == NULL || !t.is_mirror) return true;
+    if (!multi_target_mark(a, t)) return false;
     for (const struct manifest_shard *shard = m->shards; shard < m->shards + m->n_shards; shard++)
-        if (&a->target.keyspaces[shard->keyspace] == k && !await_shard(a, name, shard))
+        if (&a->target.keyspaces[shard->keyspace] == k && !await_shard(a, t.name, shard))
             return false;
     return true;
 }

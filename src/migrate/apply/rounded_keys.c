@@ -6,7 +6,7 @@
 
 #include "backup/key_loader/load.h"
 #include "base/hash.h"
-#include "migrate/source/follow_report.h"
+#include "libclient/report.h"
 
 bool rounded_keys_add(struct rounded_keys *keys, uint32_t database, struct bytes key)
 {
@@ -22,7 +22,7 @@ void rounded_key_warn(uint64_t database, struct bytes key)
 {
     char text[LOAD_KEY_TEXT_MAX];
 
-    follow_log("warning: key '%s' in database %" PRIu64 ": a JSON number is rounded to a double; "
+    print_note("warning: key '%s' in database %" PRIu64 ": a JSON number is rounded to a double; "
                "to keep every digit, store the number as a string",
                load_format_key(key, text), database);
 }

@@ -8,7 +8,7 @@
 
 #include "base/hash.h"
 #include "base/text.h"
-#include "migrate/source/follow_report.h"
+#include "libclient/report.h"
 
 struct shard_part {
     char keyspace[MANIFEST_NAME_MAX + 1];
@@ -58,16 +58,6 @@ static bool is_position_in_multi(const struct applier *a)
     return at < t->layout.n_keyspaces && t->keyspaces[at].mode == TARGET_MULTI;
 }
 
-static bool read_position(struct applier *a, const struct shard_part *p,
-                          char text[POSITION_TEXT_MAX])
-{
-    const struct resp_value *reply = APPLY_CALL(a, p->database, "MIRROR", "POSITION", p->name);
-
-    if (reply == NULL) return false;
-    snprintf(text, POSITION_TEXT_MAX, "%.*s", BYTES_ARGS(reply->text));
-    return true;
-}
-
 static bool add_part(struct applier *a, const struct manifest_shard *shard)
 {
     const struct target_keyspace *k = &a->target.keyspaces[shard->keyspace];
@@ -83,7 +73,7 @@ static bool add_part(struct applier *a, const struct manifest_shard *shard)
     snprintf(suffix, sizeof suffix, "%016" PRIx64 " %" PRIu32,
              hash64(bytes_of_str(a->position_name)), shard->shard);
     multi_target_format_name(a, shard, suffix, p->name);
-    if (!read_position(a, p, p->text)) return false;
+    if (!apply_fetch_stored(a, p->database, p->name, p->text, sizeof p->text)) return false;
     if ((rest = strchr(p->text, ' ')) == NULL) return true;
     p->offset = strtoull(rest, &rest, 10);
     p->sequence = strtoull(rest, NULL, 10);
@@ -91,15 +81,13 @@ static bool add_part(struct applier *a, const struct manifest_shard *shard)
     return true;
 }
 
-static bool add_keyspace(struct applier *a, const char *name, bool is_mirror, bool *unused)
+static bool add_keyspace(struct applier *a, struct visited_target t)
 {
     const struct manifest *m = &a->target.layout;
 
-    (void)is_mirror;
-    (void)unused;
     for (const struct manifest_shard *shard = m->shards; shard < m->shards + m->n_shards; shard++) {
         const struct target_keyspace *k = &a->target.keyspaces[shard->keyspace];
-        if (strcmp(k->name, name) != 0) continue;
+        if (strcmp(k->name, t.name) != 0) continue;
         if ((k->mode == TARGET_MULTI || is_position_in_multi(a)) && !add_part(a, shard))
             return false;
     }
@@ -109,7 +97,7 @@ static bool add_keyspace(struct applier *a, const char *name, bool is_mirror, bo
 /* Discards the source's position, so that the import continues with a snapshot (P4). */
 static enum apply_result require_snapshot(struct applier *a, const char *cause)
 {
-    follow_log("%s; loading a new snapshot", cause);
+    print_note("%s; loading a new snapshot", cause);
     const enum apply_result result = apply_commit_position(a, "loading", a->position_database,
                                                            BYTES_OF(""));
     return result == APPLY_OK ? APPLY_POSITION_MOVED : result;
@@ -164,7 +152,8 @@ static enum batch_outcome commit_part(struct applier *a, struct shard_part *p)
         apply_txn_send(a);
         outcome = apply_txn_receive(a);
         if (outcome != BATCH_POSITION_MOVED) continue;
-        if (!read_position(a, p, stored)) return BATCH_UNKNOWN;
+        if (!apply_fetch_stored(a, p->database, p->name, stored, sizeof stored))
+            return BATCH_UNKNOWN;
         if (strcmp(stored, next) == 0) outcome = BATCH_COMMITTED;
         if (strcmp(stored, p->text) == 0) outcome = BATCH_UNKNOWN; /* The replica lags. */
     } while (outcome == BATCH_UNKNOWN && apply_wait_to_retry(a));
@@ -318,8 +307,7 @@ static void add_to_part(struct applier *a, struct shard_part *p, const struct de
         resp_encode_command(&p->commands, d->args, d->n_args);
         return;
     }
-    const struct bytes select[] = {BYTES_OF("SELECT"),
-                                   {(const uint8_t *)number, format_i64(number, d->database)}};
+    const struct bytes select[] = {BYTES_OF("SELECT"), format_i64_as_bytes(number, d->database)};
     if (d->database != a->parts.rest_database) resp_encode_command(&a->parts.rest, select, 2);
     a->parts.rest_database = d->database;
     resp_encode_command(&a->parts.rest, d->args, d->n_args);

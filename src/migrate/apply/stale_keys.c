@@ -153,14 +153,13 @@ static void encode_copy(struct applier *a, const struct stale_key *key, struct b
 
     check(import_target_map_database(&a->target, key->database, &t.destination));
     apply_inspect_payload(a, key->database, stale_key_name(key), buf_bytes(&key->payload));
-    TRANSLATE_EMIT_COMMAND(
-        &t, BYTES_OF("SELECT"),
-        {(const uint8_t *)database, format_i64(database, t.destination.database)});
+    TRANSLATE_EMIT_COMMAND(&t, BYTES_OF("SELECT"),
+                           format_i64_as_bytes(database, t.destination.database));
     if (key->payload.len == 0 || is_skipped)
         TRANSLATE_EMIT_COMMAND(&t, BYTES_OF("DEL"), stale_key_name(key));
     else
         TRANSLATE_EMIT_COMMAND(&t, BYTES_OF("RESTORE"), stale_key_name(key),
-                               {(const uint8_t *)expiry, format_i64(expiry, key->expires_at_ms)},
+                               format_i64_as_bytes(expiry, key->expires_at_ms),
                                buf_bytes(&key->payload), BYTES_OF("REPLACE"), BYTES_OF("ABSTTL"));
 }
 

@@ -3,10 +3,10 @@
  *
  * Each key is read by its own MULTI, because a Redis Cluster accepts only one hash slot in a
  * transaction. INFO in the same MULTI gives the replication offset of the value. */
+#include "libclient/reply_text.h"
+#include "libclient/report.h"
 #include "migrate/apply/apply_state.h"
-#include "migrate/source/follow_report.h"
 #include "migrate/source/locator.h"
-#include "migrate/source/reply_text.h"
 
 enum {
     PIPELINE_KEYS = 64,
@@ -21,9 +21,7 @@ enum {
 /* The replies within each MULTI. */
 enum { REPLY_TIME = 0, REPLY_EXPIRY, REPLY_DUMP, REPLY_INFO, N_REPLIES };
 
-#define ENCODE(out, ...)                                                                           \
-    resp_encode_command(out, (const struct bytes[]){__VA_ARGS__},                                  \
-                        sizeof((const struct bytes[]){__VA_ARGS__}) / sizeof(struct bytes))
+#define ENCODE(out, ...) resp_encode_command(out, WORDS(__VA_ARGS__))
 
 static bool connect_to_source(struct stale_keys *s, const struct import_options *options)
 {
@@ -44,8 +42,7 @@ static void encode_read(const struct stale_keys *s, const struct stale_key *key,
 {
     char database[I64_TEXT_MAX];
 
-    ENCODE(out, BYTES_OF("SELECT"),
-           {(const uint8_t *)database, format_i64(database, key->database)});
+    ENCODE(out, BYTES_OF("SELECT"), format_i64_as_bytes(database, key->database));
     ENCODE(out, BYTES_OF("MULTI"));
     ENCODE(out, BYTES_OF("TIME"));
     ENCODE(out, bytes_of_str(s->has_pexpiretime ? "PEXPIRETIME" : "PTTL"), stale_key_name(key));
@@ -87,27 +84,19 @@ static const struct resp_value *receive_exec_reply(struct import_source *source)
 /* Returns the offset in a reply to INFO, or 0 if the server has another history than `id`. */
 static uint64_t parse_offset(struct bytes info, const char *id)
 {
-    uint64_t offset = 0;
-    bool has_id = false;
-
-    while (info.len > 0) {
-        struct bytes line = next_token(&info, '\n');
-        const struct bytes name = next_token(&line, ':'), value = next_token(&line, '\r');
-        if (bytes_equal_str(name, "master_replid")) has_id = bytes_equal_str(value, id);
-        if (bytes_equal_str(name, "master_repl_offset")) offset = parse_number_or_zero(value);
-    }
-    return has_id ? offset : 0;
+    if (!info_equals(info, "master_replid", id)) return 0;
+    return parse_number_or_zero(info_get(info, "master_repl_offset"));
 }
 
 static int64_t parse_expiry_time(const struct stale_keys *s, const struct resp_value *exec)
 {
-    const struct resp_value *time = value_array_at(exec, REPLY_TIME);
+    int64_t now_ms;
     const int64_t ms = value_array_at(exec, REPLY_EXPIRY)->integer;
 
     if (ms < 0) return 0;
-    if (s->has_pexpiretime || time->n != 2) return ms;
-    return ms + (int64_t)(parse_number_or_zero(value_array_at(time, 0)->text) * 1000 +
-                          parse_number_or_zero(value_array_at(time, 1)->text) / 1000);
+    if (s->has_pexpiretime || !value_parse_time(value_array_at(exec, REPLY_TIME), &now_ms))
+        return ms;
+    return ms + now_ms;
 }
 
 static bool receive_copy(struct applier *a, struct stale_key *key)
@@ -159,7 +148,7 @@ static enum apply_result handle_read_failure(struct applier *a)
                           "import needs SELECT, MULTI, EXEC, TIME, PEXPIRETIME, DUMP and read "
                           "access to the key",
                           s->source.error);
-    if (!s->has_logged_wait) follow_log("waiting to copy a key: %s", s->source.error);
+    if (!s->has_logged_wait) print_note("waiting to copy a key: %s", s->source.error);
     s->has_logged_wait = true;
     return APPLY_OK;
 }

@@ -40,6 +40,4 @@ bool translate_keys_are_independent(const struct command *c);
 
 /* Appends a valid sennit command, and puts the prefix before each of its keys. */
 void translate_emit_command(struct translation *t, const struct bytes *args, uint32_t n_args);
-#define TRANSLATE_EMIT_COMMAND(t, ...)                                                             \
-    translate_emit_command(t, (const struct bytes[]){__VA_ARGS__},                                 \
-                           sizeof((const struct bytes[]){__VA_ARGS__}) / sizeof(struct bytes))
+#define TRANSLATE_EMIT_COMMAND(t, ...) translate_emit_command(t, WORDS(__VA_ARGS__))

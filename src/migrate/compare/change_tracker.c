@@ -9,26 +9,17 @@
 #include "libclient/report.h"
 
 enum {
-    SET_SCALE = 32, /* Allows 8 million keys, with 512 MB of names. */
     CATCH_UP_TIMEOUT_MS = 5000,
     EVENT_WAIT_MS = 20,
     GUESSED_KEY_BYTES_MAX = 1024,
 };
 
-static struct key_set new_large_set(struct mem *mem)
-{
-    struct key_set set = key_set_new(mem);
-
-    set.scale = SET_SCALE;
-    return set;
-}
-
 void tracker_init(struct change_tracker *t, struct import_source *source, struct mem *mem)
 {
     *t = (struct change_tracker){.source = source,
-                                 .events.changed = new_large_set(mem),
+                                 .events.changed = key_set_new(mem, KEY_SET_LARGE),
                                  .unparsed = buf_new(mem),
-                                 .streams = new_large_set(mem)};
+                                 .streams = key_set_new(mem, KEY_SET_LARGE)};
     /* Keys keep expiring after the writers have stopped, and sennit has the same TTLs. */
     t->events.ignores_expiry = true;
     resp_parser_init(&t->parser, mem);
@@ -63,7 +54,7 @@ struct key_set tracker_take_keys(struct change_tracker *t)
 {
     const struct key_set keys = t->events.changed;
 
-    t->events.changed = new_large_set(t->unparsed.mem);
+    t->events.changed = key_set_new(t->unparsed.mem, KEY_SET_LARGE);
     t->has_changed_all = false;
     t->flushed_databases = 0;
     return keys;

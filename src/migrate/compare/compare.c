@@ -17,7 +17,7 @@
 #include <stdlib.h>
 
 #include "backup/load.h"
-#include "base/hash.h"
+#include "base/text.h"
 #include "host/os/allocation.h"
 #include "host/os/memory.h"
 #include "libclient/compare/fingerprint.h"
@@ -105,8 +105,8 @@ static void print_difference(struct comparison *c, struct bytes key, enum key_di
     if (d == KEY_IS_ROUNDED && c->request->is_imported != NULL) return;
     if (!c->lists_all) {
         if (c->request->counts.different < DIFFERENCES_SHOWN_MAX)
-            fprintf(stderr, "sennit: database %u, key '%s': %s\n", c->redis.database,
-                    load_format_key(key, text), differences[d].text);
+            print_note("database %u, key '%s': %s", c->redis.database, load_format_key(key, text),
+                       differences[d].text);
     } else if (c->options.json) {
         struct buf doc = json_begin();
         if (c->request->counts.different > 0) putchar(',');
@@ -368,8 +368,7 @@ static bool scan_and_compare(struct comparison *c, const struct fingerprint_read
             return report_read_error(c, side->client);
         }
         resp_client_take_reply(side->client, &page);
-        const struct bytes next = value_text(value_array_at(page.reply, 0));
-        snprintf(cursor, sizeof cursor, "%.*s", BYTES_ARGS(next));
+        copy_to_str(cursor, sizeof cursor, value_text(page.reply + 1));
         ok = compare_scan_page(c, value_array_at(page.reply, 1), side == &c->sennit);
         owned_reply_free(&page);
         if (strcmp(cursor, "0") == 0) break;
@@ -474,16 +473,12 @@ bool compare_key_set(struct comparison *c, const struct key_set *set, uint64_t d
 
 static bool open_source(struct comparison *c)
 {
-    struct source_master *masters = NULL;
     struct source_info info;
-    uint32_t n = 0;
+    uint64_t layout;
 
     if (!source_connect(&c->source, &c->options) || !source_read_info(&c->source, &info) ||
-        (masters = source_list_masters(&c->source, &info, &n)) == NULL)
+        !source_find_own_master(&c->source, &info, &c->master, &layout))
         return source_print_error(&c->source);
-    for (uint32_t i = 0; i < n; i++)
-        if (masters[i].is_source) c->master = masters[i];
-    free(masters);
     c->is_cluster = info.is_cluster;
     c->redis = (struct fingerprint_reader){
         .client = &c->source.client,
@@ -604,7 +599,7 @@ int import_compare_main(const struct import_options *options)
     struct applier *applier = c->applier = apply_open(options, c->master.position_name, NULL);
     c->lists_all = true;
     const bool ok = applier != NULL && compare_and_print(c);
-    if (applier != NULL) apply_close(applier);
+    apply_close(applier);
     compare_close(c);
     return ok && request.counts.different == 0 ? 0 : 1;
 }

@@ -98,9 +98,7 @@ static int write_rdb_file(struct export_job *job, struct export_dir *dir, bool p
 
     job->out = &out;
     job->scratch = &scratch;
-    *job->progress = progress_begin("exported", 0, 0);
-    for (uint32_t i = 0; i < job->manifest->n_shards; i++)
-        job->progress->total_bytes += job->manifest->shards[i].file_bytes;
+    *job->progress = progress_begin("exported", 0, manifest_sum_shards(job->manifest).file_bytes);
     const bool ok = export_dir_create_files(dir, &out.fd, &scratch.fd) && export_write_rdb(job) &&
                     (out.error == 0 || export_dir_report_error(dir, out.error)) &&
                     (!publishes || export_dir_publish(dir, out.fd, job->options->overwrite));
@@ -121,8 +119,14 @@ static int run_export(const struct export_options *o, struct export_dir *dir, bo
     struct manifest manifest = manifest_new(&mem);
     struct export_job job = {o, &backup, &manifest, .progress = &progress, .start_ms = clock_ms()};
 
-    if (o->backup_path == NULL && !backup_create(&o->target, dir->path, o->kind, &o->region))
-        return -1;
+    const struct backup_options temporary = {.target = o->target,
+                                             .dir = dir->path,
+                                             .without_users = true,
+                                             .is_temporary = true,
+                                             .kind = o->kind,
+                                             .region = o->region};
+
+    if (o->backup_path == NULL && create_or_verify_backup(&temporary) != 0) return -1;
     bool ok = backup_dir_init(&backup, &mem, o->backup_path != NULL ? o->backup_path : dir->path,
                               o->key_file);
     if (ok && o->allows_unencrypted) object_store_allow_unencrypted(backup.store);

@@ -6,18 +6,13 @@
 #include <unistd.h>
 
 #include "data/rdb/dump.h"
+#include "migrate/spool.h"
 
 enum { BUFFER_BYTES = 1 << 20, LENGTH_64_BIT_PREFIX = 0x81, COUNT_BYTES = 1 + 8 };
 
 static void write_at(struct export_file *f, struct bytes bytes, uint64_t offset)
 {
-    for (size_t done = 0; done < bytes.len && f->error == 0;) {
-        const ssize_t n = pwrite(f->fd, bytes.at + done, bytes.len - done, (off_t)(offset + done));
-        if (n >= 0)
-            done += (size_t)n;
-        else if (errno != EINTR)
-            f->error = errno;
-    }
+    if (f->error == 0 && !spool_file_append(f->fd, &offset, bytes)) f->error = errno;
 }
 
 /* Reads the next bytes of a flushed file into its unused buffer, and advances *offset.

@@ -77,6 +77,18 @@ uint64_t export_input_read_length(struct export_input *in)
     return load_u64be(more) | (first < 0x80 ? (uint64_t)(first & 0x3f) << 8 : 0);
 }
 
+struct bytes export_input_read_string(struct export_input *in, struct buf *out)
+{
+    const uint64_t len = export_input_read_length(in);
+
+    out->len = 0;
+    if (len > in->remaining_bytes)
+        export_input_fail_invalid(in);
+    else
+        export_input_read(in, buf_extend(out, len), len);
+    return buf_bytes(out);
+}
+
 void export_input_copy_string(struct export_input *in, struct export_file *out)
 {
     const uint64_t len = export_input_read_length(in);

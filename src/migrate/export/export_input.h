@@ -27,5 +27,7 @@ void export_input_copy(struct export_input *in, uint64_t len, struct export_file
 void export_input_read(struct export_input *in, void *into, size_t len);
 /* Reads a number in RDB's encoding of lengths. */
 uint64_t export_input_read_length(struct export_input *in);
+/* Replaces the contents of `out` with the next string, and returns them. */
+struct bytes export_input_read_string(struct export_input *in, struct buf *out);
 /* Appends the next string with its length to `out`, or skips it if `out` is NULL. */
 void export_input_copy_string(struct export_input *in, struct export_file *out);

@@ -3,7 +3,6 @@
 #include "migrate/export/export_job.h"
 
 #include <errno.h>
-#include <fcntl.h>
 #include <pthread.h>
 #include <signal.h>
 #include <stdio.h>

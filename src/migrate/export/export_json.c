@@ -52,26 +52,14 @@ void export_json_begin(struct export_json *j, struct export_file *out, struct me
     tree_open(&j->tree, BYTES_OF(""), &j->page_store, mem);
 }
 
-static struct bytes read_string(struct export_input *in, struct buf *out)
-{
-    const uint64_t len = export_input_read_length(in);
-
-    out->len = 0;
-    if (len > in->remaining_bytes)
-        export_input_fail_invalid(in);
-    else
-        export_input_read(in, buf_extend(out, len), len);
-    return buf_bytes(out);
-}
-
 static void add_part(struct export_json *j, struct export_input *in)
 {
     struct mem *mem = j->pages.mem;
     struct buf key = buf_new(mem), value = buf_new(mem), elements = buf_new(mem);
 
     for (uint64_t n = export_input_read_length(in); n > 0 && !in->failed; n--) {
-        buf_put_blob(&elements, read_string(in, &key));
-        buf_put_blob(&elements, read_string(in, &value));
+        buf_put_blob(&elements, export_input_read_string(in, &key));
+        buf_put_blob(&elements, export_input_read_string(in, &value));
         if (!json_element_is_valid(buf_bytes(&key), buf_bytes(&value)))
             export_input_fail_invalid(in);
     }

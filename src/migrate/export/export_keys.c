@@ -58,14 +58,7 @@ struct export_writer {
 
 static unsigned keyspace_database_number(const struct manifest *m, uint32_t keyspace)
 {
-    const uint32_t fallback = manifest_find_keyspace(m, BYTES_OF("default"));
-    int64_t n;
-
-    if (manifest_keyspace_has_prefix(&m->keyspaces[keyspace]) && fallback < m->n_keyspaces)
-        keyspace = fallback;
-    return parse_i64(manifest_policy_option(m->keyspaces[keyspace].policy, "DATABASE"), &n)
-               ? (unsigned)n % N_DATABASES
-               : 0;
+    return manifest_keyspace_database(m, &m->keyspaces[keyspace]) % N_DATABASES;
 }
 
 static bool resolve_database_rules(struct export_writer *w)
@@ -102,7 +95,6 @@ static void select_database(struct export_writer *w, struct key_origin *origin)
     if (origin == w->selected) return;
     for (size_t i = 0; !origin->is_used && i < N_DATABASES + CLI_ARGS_MAX; i++) {
         if (!w->origins[i].is_used || w->origins[i].database != origin->database) continue;
-        progress_hide(w->job->progress);
         print_problem("--db would mix the keys of two keyspaces in database %llu, where their "
                       "names could collide; choose an unused database",
                       (unsigned long long)origin->database);
@@ -116,12 +108,13 @@ static void select_database(struct export_writer *w, struct key_origin *origin)
 /* Selects the database of a key, and returns the key's name in that database. */
 static struct bytes select_database_for_key(struct export_writer *w, struct bytes key)
 {
-    const size_t len = w->prefixed != NULL ? strlen(w->prefixed->prefix) : 0;
-    const bool loses_prefix = len > 0 && key.len > len && key.at[len] == ':' &&
-                              memcmp(key.at, w->prefixed->prefix, len) == 0;
+    struct bytes rest = key;
+    const bool loses_prefix = w->prefixed != NULL &&
+                              bytes_skip_prefix(&rest, w->prefixed->prefix) &&
+                              bytes_skip_prefix(&rest, ":");
 
     select_database(w, loses_prefix ? w->prefixed : w->unprefixed);
-    return loses_prefix ? (struct bytes){key.at + len + 1, key.len - len - 1} : key;
+    return loses_prefix ? rest : key;
 }
 
 /* ---- values ---- */
@@ -130,7 +123,6 @@ static void fail_on_key(struct export_writer *w, const char *why)
 {
     char text[LOAD_KEY_TEXT_MAX];
 
-    progress_hide(w->job->progress);
     if (!w->has_failed)
         print_problem("key '%s' %s", load_format_key(buf_bytes(&w->key), text), why);
     w->has_failed = true;
@@ -383,7 +375,6 @@ bool export_write_rdb(struct export_job *job)
     for (uint32_t i = 0; i < job->manifest->n_shards && !w.has_failed && !w.in.failed; i++)
         write_shard_keys(&w, &job->manifest->shards[i]);
     buf_free(&w.key);
-    progress_hide(job->progress);
     if (w.in.failed) print_problem("%s", job->dir->error);
     if (w.has_failed || w.in.failed) return false;
     if (job->options->format == EXPORT_AUTO) patch_version(job);

@@ -28,14 +28,10 @@ static void copy_encoded_numbers(struct export_input *in, unsigned n, struct buf
 static bool read_new_name(struct export_stream *s, struct export_input *in, struct buf *current,
                           bool is_open)
 {
-    const uint64_t len = export_input_read_length(in);
+    const struct bytes name = export_input_read_string(in, &s->name);
 
-    if (len > in->remaining_bytes) export_input_fail_invalid(in);
-    if (in->failed) return false;
-    s->name.len = 0;
-    export_input_read(in, buf_extend(&s->name, len), len);
-    if (is_open && bytes_equal(buf_bytes(&s->name), buf_bytes(current))) return false;
-    buf_set(current, buf_bytes(&s->name));
+    if (in->failed || (is_open && bytes_equal(name, buf_bytes(current)))) return false;
+    buf_set(current, name);
     return true;
 }
 

@@ -155,7 +155,7 @@ static int copy_to_temp_file(struct input_reader *r, const char *dir)
         is_read = read_chunk(r, &chunk);
     }
     const int error = errno;
-    progress_hide(&progress);
+    progress_hide();
     if (is_read && chunk.len == 0) return fd;
     if (is_read)
         print_problem("cannot copy %s to a temporary file in %s: %s; choose another directory "

@@ -134,7 +134,7 @@ static bool run_load_pass(struct import_run *r, bool compares_only)
     const bool ok = rdb_scan_visit_records(&r->scan, compares_only ? "compared" : "imported",
                                            load_rdb_record, r) &&
                     load_flush(&r->load);
-    progress_hide(&r->scan.progress);
+    progress_hide();
     return ok;
 }
 
@@ -260,21 +260,20 @@ bool import_load_rdb(struct import_target *t, const struct import_request *reque
 
     *out = (struct import_result){0};
     if (!import_target_refresh(t)) return false;
-    struct import_run r = {
-        .target = t,
-        .request = request,
-        .libraries = import_libraries_new(t->mem),
-        .capacity = open_capacity(t),
-        .spool = {.directory = t->options->spool_dir, .progress = &r.scan.progress},
-        .name = buf_new(t->mem),
-        .value = buf_new(t->mem),
-        .load = {.link = &t->link,
-                 .mem = t->mem,
-                 .progress = &r.scan.progress,
-                 .counts = &r.tally,
-                 .keep_expired = request->keep_expired,
-                 .before_send = can_send_batch,
-                 .context = &r}};
+    struct import_run r = {.target = t,
+                           .request = request,
+                           .libraries = import_libraries_new(t->mem),
+                           .capacity = open_capacity(t),
+                           .spool = {.directory = t->options->spool_dir},
+                           .name = buf_new(t->mem),
+                           .value = buf_new(t->mem),
+                           .load = {.link = &t->link,
+                                    .mem = t->mem,
+                                    .progress = &r.scan.progress,
+                                    .counts = &r.tally,
+                                    .keep_expired = request->keep_expired,
+                                    .before_send = can_send_batch,
+                                    .context = &r}};
     r.load.never_gives_up = t->options->action == IMPORT_FOLLOW;
     r.load.waits_for_space = should_wait_for_space(t, request);
     const bool ok = run_import_steps(&r, out);

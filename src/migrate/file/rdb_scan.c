@@ -70,7 +70,6 @@ bool rdb_scan_check_unchanged(struct rdb_scan *s)
         now.st_mtim.tv_sec == s->file_stat.st_mtim.tv_sec &&
         now.st_mtim.tv_nsec == s->file_stat.st_mtim.tv_nsec)
         return true;
-    progress_hide(&s->progress);
     return print_failure("%s changed during the import; " ADVICE_CHANGED, s->name);
 }
 
@@ -79,7 +78,6 @@ void rdb_scan_report_error(struct rdb_scan *s, uint64_t offset, const struct rdb
 {
     char text[LOAD_KEY_TEXT_MAX];
 
-    progress_hide(&s->progress);
     if (rdb_record_has_key(record))
         print_problem("%s: offset %llu: key '%s' in database %llu: %s", s->name,
                       (unsigned long long)offset, load_format_key(record->key, text),
@@ -162,6 +160,6 @@ bool rdb_scan_visit_records(struct rdb_scan *s, const char *verb, rdb_scan_visit
     s->file.is_validated = s->is_validated;
     s->is_validated = visit_all_records(s, visit, context);
     rdb_file_close(&s->file);
-    progress_hide(&s->progress);
+    progress_hide();
     return s->is_validated;
 }

@@ -74,11 +74,9 @@ static bool read_extent(struct sorter *s, struct extent e)
     const ssize_t n = pread(s->fd, buf_extend(&s->elements, e.len), e.len, e.offset);
 
     if (n == (ssize_t)e.len) return true;
-    const char *cause = strerror(n < 0 ? errno : EIO);
-    progress_hide(s->spool->progress);
     print_problem("cannot read a temporary file in %s: %s; choose another directory with "
                   "--spool-dir",
-                  s->spool->directory, cause);
+                  s->spool->directory, strerror(n < 0 ? errno : EIO));
     s->has_read_failed = true;
     return false;
 }
@@ -118,13 +116,10 @@ static bool empty_buffer(struct sorter *s, struct bucket *b)
         if (extent.len > BUCKET_BUFFER_BYTES) buf_free(&b->buffer);
         return true;
     }
-    if (!s->spool->has_warned) {
-        const char *cause = strerror(errno);
-        progress_hide(s->spool->progress);
+    if (!s->spool->has_warned)
         print_warning("cannot write a temporary file in %s: %s; large hashes and sets load more "
                       "slowly; choose another directory with --spool-dir",
-                      s->spool->directory, cause);
-    }
+                      s->spool->directory, strerror(errno));
     s->spool->has_warned = true;
     return emit_run(s);
 }

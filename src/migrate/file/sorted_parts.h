@@ -13,12 +13,10 @@
 #pragma once
 
 #include "data/rdb/key.h"
-#include "libclient/output/progress.h"
 
 /* The place for the temporary files of one import. */
 struct sort_spool {
     const char *directory;
-    struct progress_line *progress; /* Is hidden before a message is printed. */
     bool has_warned;
 };
 

@@ -186,7 +186,6 @@ static void check_key(struct record_checker *c, const struct rdb_record *r)
     check_key_limits(c, r, &key);
     count_key(v->result, r);
     if (r->has_rounded_number) {
-        progress_hide(&v->scan->progress);
         rounded_key_warn(r->database, r->key);
         v->result->rounded_json_keys++;
     }
@@ -246,7 +245,6 @@ static bool check_record(void *checker, const struct rdb_record *r)
         report_module_data(c, r);
     } else if (r->kind == RDB_MODULE_AUX) {
         /* Many modules write such a record even if they are unused, and only they can decode it. */
-        progress_hide(&c->v->scan->progress);
         print_problem("warning: the state of the module type '%s' outside of keys, such as "
                       "settings or search indexes, is not imported",
                       r->module_type);

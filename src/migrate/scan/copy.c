@@ -18,9 +18,7 @@ static bool add_command(struct copier *c, const struct bytes *args, uint32_t n)
     if (c->result == APPLY_OK) c->result = apply_add_command(c->applier, args, n, ++c->offset);
     return c->result == APPLY_OK;
 }
-#define ADD_COMMAND(c, ...)                                                                        \
-    add_command(c, (const struct bytes[]){__VA_ARGS__},                                            \
-                sizeof((const struct bytes[]){__VA_ARGS__}) / sizeof(struct bytes))
+#define ADD_COMMAND(c, ...) add_command(c, WORDS(__VA_ARGS__))
 
 static void begin_key(struct copier *c, uint32_t database)
 {
@@ -124,21 +122,16 @@ bool copy_records(struct copier *c, struct bytes contents)
 
 /* ---- function libraries ---- */
 
-static bool next_library(struct bytes *list, struct bytes *name, struct bytes *code)
+static bool next_library(struct cursor *in, struct bytes *name, struct bytes *code)
 {
-    if (list->len == 0) return false;
-    struct cursor at = cursor_of(*list);
-    const bool found = get_blob(&at, name) && get_blob(&at, code);
-
-    *list = (struct bytes){at.at, cursor_remaining(&at)};
-    return found;
+    return get_blob(in, name) && get_blob(in, code);
 }
 
 struct bytes copy_find_library(struct bytes list, struct bytes wanted)
 {
     struct bytes name, code;
 
-    while (next_library(&list, &name, &code))
+    for (struct cursor in = cursor_of(list); next_library(&in, &name, &code);)
         if (bytes_equal(name, wanted)) return code;
     return BYTES_OF("");
 }
@@ -148,7 +141,7 @@ static bool replace_imported_libraries(struct copier *c, struct bytes list)
     struct buf names = buf_new(c->mem);
     struct bytes name, code;
 
-    while (next_library(&list, &name, &code))
+    for (struct cursor in = cursor_of(list); next_library(&in, &name, &code);)
         imported_libraries_add_name(&names, code);
     /* The commit fails if another import has taken over, or after a switch. */
     if (copy_commit(c, false))
@@ -164,10 +157,10 @@ bool copy_libraries(struct copier *c, struct bytes before, struct bytes after)
 
     /* A restarted import has no `before`. */
     if (before.len == 0 && !replace_imported_libraries(c, after)) return false;
-    for (struct bytes list = before; next_library(&list, &name, &code);)
+    for (struct cursor in = cursor_of(before); next_library(&in, &name, &code);)
         if (!bytes_equal(copy_find_library(after, name), code))
             ADD_COMMAND(c, BYTES_OF("FUNCTION"), BYTES_OF("DELETE"), name);
-    for (struct bytes list = after; next_library(&list, &name, &code);)
+    for (struct cursor in = cursor_of(after); next_library(&in, &name, &code);)
         if (!bytes_equal(copy_find_library(before, name), code))
             ADD_COMMAND(c, BYTES_OF("FUNCTION"), BYTES_OF("LOAD"), BYTES_OF("REPLACE"), code);
     return c->result == APPLY_OK;

@@ -10,8 +10,8 @@
 #include "base/text.h"
 #include "data/rdb/decoder.h"
 #include "data/rdb/file_writer.h"
+#include "libclient/report.h"
 #include "migrate/apply/apply.h"
-#include "migrate/source/follow_report.h"
 #include "migrate/source/locator.h"
 
 enum {
@@ -95,14 +95,10 @@ static bool receive_reply(struct fetcher *f, const char *command, const struct r
 static bool receive_time(struct fetcher *f, int64_t *ms)
 {
     const struct resp_value *reply;
-    int64_t s, us;
 
     if (!receive_reply(f, "TIME", &reply)) return false;
-    if (reply->n != 2 || !parse_i64(value_text(reply + 1), &s) ||
-        !parse_i64(value_text(reply + 2), &us) || s < 0 || s > INT64_MAX / 2000)
-        return inspect_fail_for_good(&f->source, "the reply to TIME is malformed", BYTES_OF(""));
-    *ms = s * 1000 + us / 1000 % 1000;
-    return true;
+    return value_parse_time(reply, ms) ||
+           inspect_fail_for_good(&f->source, "the reply to TIME is malformed", BYTES_OF(""));
 }
 
 /* Redis 6.2 lacks PEXPIRETIME. There, PTTL runs between two TIME commands, which gives the exact
@@ -292,8 +288,7 @@ static bool fetch_database(struct fetcher *f, uint32_t database, bool (*after_ba
             return inspect_fail_for_good(&f->source, "the reply to SCAN is malformed",
                                          BYTES_OF(""));
         resp_client_take_reply(&f->source.client, &page);
-        const struct bytes next = value_text(value_array_at(page.reply, 0));
-        snprintf(cursor, sizeof cursor, "%.*s", BYTES_ARGS(next));
+        copy_to_str(cursor, sizeof cursor, value_text(page.reply + 1));
         ok = fetch_page(f, database, value_array_at(page.reply, 1), after_batch);
         owned_reply_free(&page);
     } while (ok && strcmp(cursor, "0") != 0);
@@ -320,7 +315,7 @@ bool fetch_libraries(struct fetcher *f, struct buf *out)
     const enum call_result result = INSPECT_CALL(&f->source, &reply, "FUNCTION", "LIST",
                                                  "WITHCODE");
     if (result == CALL_REFUSED && !f->are_libraries_refused)
-        follow_log("warning: function libraries are not imported: %s", f->source.error);
+        print_note("warning: function libraries are not imported: %s", f->source.error);
     if (result != CALL_FAILED) f->are_libraries_refused = result == CALL_REFUSED;
     if (result != CALL_OK) return result == CALL_REFUSED;
     FOR_ELEMENTS (library, reply) {

@@ -3,7 +3,7 @@
 #include "migrate/scan/round.h"
 
 #include "base/minmax.h"
-#include "migrate/source/follow_report.h"
+#include "libclient/report.h"
 #include "migrate/source/locator.h"
 
 enum {
@@ -50,7 +50,7 @@ static bool check_identity(struct scan_follower *f)
     if (id->run_id == p->run_id && id->replication_id == p->replication_id) return true;
     if (p->has_changed_setting && id->run_id != p->run_id) {
         char text[EVENT_FLAGS_TEXT_MAX];
-        follow_log("warning: if the previous master still runs, execute CONFIG SET "
+        print_note("warning: if the previous master still runs, execute CONFIG SET "
                    "notify-keyspace-events '%s' there",
                    events_format_flags(p->original_setting, text));
         p->has_changed_setting = false;
@@ -94,8 +94,7 @@ static void settle_unchecked_keys(struct scan_follower *f, bool are_valid)
     uint8_t exists;
 
     for (struct cursor at = cursor_of(buf_bytes(&f->unchecked));
-         f->unchecked.len > 0 && get_u8(&at, &exists) && get_u32(&at, &key.database) &&
-         get_blob(&at, &key.name);) {
+         get_u8(&at, &exists) && get_u32(&at, &key.database) && get_blob(&at, &key.name);) {
         if (!are_valid) digest_table_remove(&f->import->table, scan_key_id(f->import, &key));
         if (are_valid && !exists) copy_deletion(&f->copier, key.database, key.name);
     }
@@ -161,7 +160,7 @@ static bool copy_changed_keys(struct scan_follower *f)
     const uint64_t start_ms = clock_ms();
     bool ok = true;
 
-    f->events.changed = key_set_new(&f->import->mem);
+    f->events.changed = key_set_new(&f->import->mem, 1);
     f->needs_pass |= set.has_overflowed;
     if (set.keys.len > 0 && !set.has_overflowed) {
         struct fetcher *fetcher = &f->import->fetcher;
@@ -188,9 +187,7 @@ static bool copy_changed_libraries(struct scan_follower *f)
                     (s->fetcher.are_libraries_refused ||
                      copy_libraries(&f->copier, buf_bytes(&s->libraries), buf_bytes(&now)));
 
-    if (ok && !s->fetcher.are_libraries_refused) {
-        buf_set(&s->libraries, buf_bytes(&now));
-    }
+    if (ok && !s->fetcher.are_libraries_refused) buf_set(&s->libraries, buf_bytes(&now));
     buf_free(&now);
     return ok;
 }
@@ -268,7 +265,7 @@ static bool enable_events(struct scan_follower *f, struct event_flags original)
         f->position.has_changed_setting = false;
         return round_store_position(f);
     }
-    follow_log("enabled all keyspace events on %s; notify-keyspace-events is restored to '%s' when "
+    print_note("enabled all keyspace events on %s; notify-keyspace-events is restored to '%s' when "
                "the import ends",
                source->address, events_format_flags(original, text));
     f->needs_pass = true;
@@ -319,9 +316,9 @@ static bool plan_round(struct scan_follower *f, bool *reads_libraries)
     if (missing == NULL && !f->silent.is_known)
         missing = "INFO commandstats is missing, so FLUSHDB and similar commands are not visible";
     if (missing != f->missing_events && missing != NULL)
-        follow_log("following by repeated passes over all keys, because %s", missing);
+        print_note("following by repeated passes over all keys, because %s", missing);
     if (missing != f->missing_events && missing == NULL)
-        follow_log("following through keyspace events");
+        print_note("following through keyspace events");
     f->needs_pass |= missing != NULL || f->missing_events != NULL ||
                      f->silent.any_key != before.any_key || clock_ms() >= f->next_pass_ms;
     f->missing_events = missing;
@@ -329,7 +326,7 @@ static bool plan_round(struct scan_follower *f, bool *reads_libraries)
     if (f->silent.streams == before.streams) return true;
     f->needs_pass |= f->streams.has_overflowed;
     for (struct cursor at = cursor_of(buf_bytes(&f->streams.keys));
-         f->streams.keys.len > 0 && key_set_next(&at, &database, &key);)
+         key_set_next(&at, &database, &key);)
         key_set_add(&f->events.changed, database, key);
     return true;
 }
@@ -355,7 +352,7 @@ bool round_run(struct scan_follower *f)
         return abandon_round(f);
     if (!f->needs_pass) events_receive_all(&f->events);
     if (!f->needs_pass && (!f->events.link.is_open || f->events.changed.has_overflowed)) {
-        follow_log("keyspace events were lost; reading all keys again");
+        print_note("keyspace events were lost; reading all keys again");
         f->needs_pass = true;
     }
     const bool ok = f->needs_pass

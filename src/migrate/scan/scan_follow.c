@@ -13,7 +13,6 @@
 #include "libclient/output/units.h"
 #include "libclient/report.h"
 #include "migrate/scan/round.h"
-#include "migrate/source/follow_report.h"
 
 enum {
     RETRY_PAUSE_MS = 500,
@@ -157,7 +156,7 @@ static void restore_setting(struct scan_follower *f)
     if (!fetch_connect(fetcher) || !inspect_read_state(&fetcher->source, &state) ||
         (state.identity.run_id == f->position.run_id &&
          !events_restore(&fetcher->source, f->position.original_setting)))
-        follow_log("warning: cannot restore the source's setting; execute CONFIG SET "
+        print_note("warning: cannot restore the source's setting; execute CONFIG SET "
                    "notify-keyspace-events '%s' there: %s",
                    text, fetcher->source.error);
     else if (f->copier.result == APPLY_OK)
@@ -202,12 +201,12 @@ static enum follow_step start_following(struct scan_follower *f)
     }
     if (s->fetcher.info.is_cluster && apply_use_slot_layout(s->applier, s->slot_layout) != APPLY_OK)
         return fail_with_applier_error(f);
-    follow_log("weaker than with PSYNC: sennit receives the current value of each changed key, and "
+    print_note("weaker than with PSYNC: sennit receives the current value of each changed key, and "
                "not each write; until the writers stop, sennit can show writes out of order or a "
                "part of a transaction; published messages are not forwarded; the writers must stop "
                "for as long as --switch needs to compare all keys");
     if (s->fetcher.info.run_id[0] == 0 && s->fetcher.info.replication_id[0] == 0)
-        follow_log(
+        print_note(
             "warning: INFO has neither run_id nor master_replid; if the source restarts "
             "without its data while no import runs, the next import deletes sennit's keys too");
     if (stored.phase == APPLY_PHASE_FOLLOWING && !s->options->overwrite) return claim_position(f);
@@ -259,7 +258,7 @@ static enum follow_step handle_source_failure(struct live_scan *l)
         return STEP_FAILED;
     }
     if (strcmp(l->logged_error, source->error) != 0)
-        follow_log("link is down, reconnecting: %s", source->error);
+        print_note("link is down, reconnecting: %s", source->error);
     memcpy(l->logged_error, source->error, sizeof l->logged_error);
     show_progress(l);
     sleep_ms(RETRY_PAUSE_MS);
@@ -278,7 +277,7 @@ static void warn_of_extra_libraries(struct scan_import *s)
     for (uint32_t i = 0; list != NULL && i < list->n; i++) {
         const struct bytes name = row_get_text(value_array_at(list, i), "library_name");
         if (copy_find_library(buf_bytes(&s->libraries), name).len == 0)
-            follow_log("warning: sennit has the function library '%s', which the source lacks; "
+            print_note("warning: sennit has the function library '%s', which the source lacks; "
                        "FUNCTION DELETE removes it",
                        load_format_key(name, text));
     }
@@ -290,7 +289,7 @@ static enum follow_step run_one_round(struct live_scan *l)
     const bool is_last = n_signals > 0;
     const uint64_t start_ms = clock_ms();
 
-    if (is_last) follow_log("stopping after one more round; a second signal stops immediately");
+    if (is_last) print_note("stopping after one more round; a second signal stops immediately");
     if (start_ms - l->loss_checked_ms >= LOSS_CHECK_MS) {
         const enum follow_step step = check_lost_writes(l);
         if (step != STEP_CONTINUE) return step;
@@ -318,7 +317,7 @@ static enum follow_step follow_until_end(struct live_scan *l)
         while (step == STEP_CONTINUE)
             step = run_one_round(l);
         if (step != STEP_RELOAD) break;
-        follow_log("sennit has had a forced failover, so imported writes may be lost; copying all "
+        print_note("sennit has had a forced failover, so imported writes may be lost; copying all "
                    "keys again");
         l->copied_until_ms = 0;
         step = load_first_copy(f, &f->position);
@@ -332,7 +331,7 @@ static bool compare_after_stop(const struct scan_import *s)
     const struct endpoint server = apply_current_server(s->applier);
     struct compare_request comparison = {.server = &server};
 
-    follow_log("import stopped: sennit stays read-only; comparing all keys");
+    print_note("import stopped: sennit stays read-only; comparing all keys");
     if (!compare_run(options, &comparison)) return false;
     if (options->json) {
         struct buf doc = json_begin_object();
@@ -355,9 +354,9 @@ bool scan_follow(struct scan_import *s)
                      .copier = {.options = s->options, .mem = &s->mem, .applier = s->applier},
                      .on_progress = on_progress,
                      .unchecked = buf_new(&s->mem),
-                     .events = events_new(&s->mem),
+                     .events.changed = key_set_new(&s->mem, 1),
                      .missing_events = "",
-                     .streams = key_set_new(&s->mem)}};
+                     .streams = key_set_new(&s->mem, 1)}};
     const enum follow_step step = follow_until_end(&l);
 
     if (step == STEP_REPLACED)
@@ -368,6 +367,6 @@ bool scan_follow(struct scan_import *s)
     events_close(&l.follower.events);
     key_set_clear(&l.follower.streams);
     buf_free(&l.follower.unchecked);
-    if (step == STEP_SWITCHED) follow_log("import ended: sennit now accepts the writes of clients");
+    if (step == STEP_SWITCHED) print_note("import ended: sennit now accepts the writes of clients");
     return step == STEP_SWITCHED || (step == STEP_STOPPED && compare_after_stop(s));
 }

@@ -10,8 +10,6 @@
 #include "migrate/apply/apply.h"
 #include "migrate/scan/scan.h"
 #include "migrate/scan/scan_state.h"
-#include "migrate/source/cluster.h"
-#include "migrate/source/follow_report.h"
 #include "migrate/source/locator.h"
 
 static bool is_imported_key(void *context, unsigned database, struct bytes key)
@@ -28,7 +26,7 @@ static bool import_once(struct scan_import *s)
     struct server_identity server;
     struct import_result result;
 
-    follow_log("weaker than with PSYNC: the keys are read one after another, so the copy is not a "
+    print_note("weaker than with PSYNC: the keys are read one after another, so the copy is not a "
                "point-in-time snapshot; a final comparison checks the copy");
     if (!scan_load_snapshot(s, NULL, &server, &result)) return false;
     comparison.server = &s->target.link.servers[s->target.link.current];
@@ -46,15 +44,10 @@ static bool import_once(struct scan_import *s)
 static bool open_source(struct scan_import *s)
 {
     struct fetcher *f = &s->fetcher;
-    struct source_master *masters = NULL;
-    uint32_t n = 0;
 
-    if (!fetch_connect(f) || (masters = source_list_masters(&f->source, &f->info, &n)) == NULL)
+    if (!fetch_connect(f) ||
+        !source_find_own_master(&f->source, &f->info, &s->master, &s->slot_layout))
         return source_print_error(&f->source);
-    for (uint32_t i = 0; i < n; i++)
-        if (masters[i].is_source) s->master = masters[i];
-    s->slot_layout = redis_cluster_hash_layout(masters, n);
-    free(masters);
     if (!f->info.is_cluster) return true;
     source_locator_set_slots(s->options->locator, &s->master, NULL);
     f->slots = s->master.slots;
@@ -77,7 +70,7 @@ int scan_import_main(const struct import_options *options)
                     (options->action == IMPORT_FOLLOW ? scan_follow(s) : import_once(s));
 
     job_reporter_finish(s->reporter, ok);
-    if (s->applier != NULL) apply_close(s->applier);
+    apply_close(s->applier);
     import_target_close(&s->target);
     fetch_free(&s->fetcher);
     digest_table_clear(&s->table);

@@ -8,7 +8,6 @@
 #include "migrate/apply/apply.h"
 #include "migrate/scan/history.h"
 #include "migrate/scan/scan_state.h"
-#include "migrate/source/follow_report.h"
 
 enum { ATTEMPTS_MAX = 5, RETRY_PAUSE_MS = 500 };
 
@@ -84,11 +83,11 @@ static bool read_source(struct scan_import *s, struct server_identity *server)
                     inspect_read_state(&f->source, &history.last) &&
                     fetch_libraries(f, &s->libraries) && fetch_all_keys(f, show_progress) &&
                     check_same_history(&history, &f->source);
-    progress_hide(&p.progress);
+    progress_hide();
     if (!ok) return false;
     *server = history.last.identity;
     for (struct cursor at = cursor_of(buf_bytes(&s->libraries));
-         s->libraries.len > 0 && get_blob(&at, &name) && get_blob(&at, &code);)
+         get_blob(&at, &name) && get_blob(&at, &code);)
         rdb_put_function(&f->file.tail, code);
     return dump_file_end_on_disk(&f->file) || fetch_fail_spool(f, f->file.error);
 }
@@ -103,7 +102,7 @@ static bool read_source_with_retries(struct scan_import *s, struct server_identi
             source_print_error(source);
             return print_failure("nothing was imported");
         }
-        follow_log("reading the keys again: %s", source->error);
+        print_note("reading the keys again: %s", source->error);
         source_close(source);
         sleep_ms(RETRY_PAUSE_MS * (attempt < ATTEMPTS_MAX ? attempt : ATTEMPTS_MAX));
     }
@@ -117,10 +116,7 @@ static bool prepare_target(void *context)
     if (s->applier != NULL && apply_begin_snapshot(s->applier) != APPLY_OK)
         return print_failure("%s", apply_error(s->applier));
     if (s->reporter == NULL) s->reporter = job_reporter_start(s->options);
-    if (s->applier == NULL) return true;
-    s->target.link.on_connect = link_enable_import;
-    if (!link_reconnect(&s->target.link)) return print_failure("%s", s->target.link.error);
-    return import_target_refresh(&s->target);
+    return s->applier == NULL || import_target_enable_import(&s->target);
 }
 
 bool scan_load_snapshot(struct scan_import *s, const struct scan_position *required,

@@ -6,7 +6,7 @@
 #include <stdio.h>
 
 #include "base/text.h"
-#include "migrate/source/reply_text.h"
+#include "libclient/reply_text.h"
 
 static int hex_digit_value(uint8_t digit)
 {

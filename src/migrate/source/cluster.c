@@ -6,7 +6,7 @@
 
 #include "base/hash.h"
 #include "host/os/allocation.h"
-#include "migrate/source/reply_text.h"
+#include "libclient/reply_text.h"
 
 /* ---- CLUSTER SLOTS ---- */
 

@@ -16,11 +16,6 @@ enum { MESSAGES_MAX = 1 << 16 };
 /* The index of a letter is its bit in struct event_flags, which the stored position contains. */
 static const char letters[] = "$abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
 
-struct key_events events_new(struct mem *mem)
-{
-    return (struct key_events){.changed = key_set_new(mem)};
-}
-
 void events_close(struct key_events *e)
 {
     source_close(&e->link);
@@ -46,23 +41,21 @@ void events_subscribe(struct key_events *e, const struct import_source *source)
 /* Handles a message on the channel "__keyspace@DB__:KEY" or "__keyevent@DB__:EVENT". */
 static void handle_event(struct key_events *e, struct bytes channel, struct bytes message)
 {
-    const bool names_key = bytes_start_with(channel, "__keyspace@");
-    const size_t start = sizeof "__keyspace@" - 1;
+    const bool names_key = bytes_skip_prefix(&channel, "__keyspace@");
+    struct bytes number;
     int64_t database;
 
-    if (!names_key && !bytes_start_with(channel, "__keyevent@")) return;
-    const uint8_t *end = memmem(channel.at + start, channel.len - start, "__:", 3);
-    if (end == NULL) return;
-    const struct bytes number = {channel.at + start, (size_t)(end - channel.at) - start};
-    const struct bytes rest = {end + 3, channel.len - start - number.len - 3};
-    const struct bytes event = names_key ? message : rest;
+    if ((!names_key && !bytes_skip_prefix(&channel, "__keyevent@")) ||
+        !bytes_pop_until(&channel, '_', &number) || !bytes_skip_prefix(&channel, "_:"))
+        return;
+    const struct bytes event = names_key ? message : channel;
     if (e->ignores_expiry &&
         (bytes_equal_str(event, "expired") || bytes_equal_str(event, "hexpired")))
         return;
     /* The import's own DUMP of a deleted key causes the event "keymiss". */
     if (parse_i64(number, &database) && database >= 0 && database <= INT32_MAX &&
         !bytes_equal_str(event, "keymiss"))
-        key_set_add(&e->changed, (uint32_t)database, names_key ? rest : message);
+        key_set_add(&e->changed, (uint32_t)database, names_key ? channel : message);
 }
 
 /* Handles the messages that have arrived. Returns whether more may be waiting. */

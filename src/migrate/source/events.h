@@ -32,7 +32,6 @@ enum event_setting {
     SETTING_UNKNOWN,      /* The source forbids CONFIG GET. */
 };
 
-struct key_events events_new(struct mem *mem);
 /* Ends the subscription, and forgets the collected keys and the refused commands. */
 void events_close(struct key_events *e);
 /* Subscribes at the server that `source` is connected to. link.is_open says whether the

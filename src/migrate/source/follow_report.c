@@ -2,12 +2,12 @@
 /* Prints the progress line and the events of an import from a running server. */
 #include "migrate/source/follow_report.h"
 
-#include <stdarg.h>
 #include <stdio.h>
 #include <unistd.h>
 
 #include "libclient/output/json_print.h"
 #include "libclient/output/units.h"
+#include "libclient/report.h"
 
 enum {
     TERMINAL_INTERVAL_MS = 500,
@@ -22,23 +22,6 @@ struct follow_stats {
     unsigned long long snapshot_bytes, offset, lag_bytes, lag_ms;
     double commands_per_s;
 };
-
-void follow_report_hide(void)
-{
-    if (isatty(STDERR_FILENO)) fputs("\r\033[K", stderr);
-}
-
-void follow_log(const char *format, ...)
-{
-    char text[2048];
-    va_list args;
-
-    va_start(args, format);
-    vsnprintf(text, sizeof text, format, args);
-    va_end(args);
-    follow_report_hide();
-    fprintf(stderr, "sennit: %s\n", text);
-}
 
 static void measure_lag(struct follow_report *r, uint64_t received, uint64_t committed,
                         uint64_t now)
@@ -71,6 +54,7 @@ static void print_progress(const char *state, const struct follow_stats *f, bool
         fputc('\r', stderr);
         print_progress_text(stderr, state, f);
         fputs("\033[K", stderr);
+        progress_set_visible();
         return;
     }
     if (json) {

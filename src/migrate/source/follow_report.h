@@ -22,7 +22,3 @@ struct follow_report {
 void follow_report_update(struct follow_report *report, bool json,
                           const struct receiver_status *status, uint64_t committed,
                           uint64_t commands);
-/* Erases the line on a terminal. */
-void follow_report_hide(void);
-/* Prints an event or an error to stderr. Any thread may call this function. */
-PRINTF_LIKE(1, 2) void follow_log(const char *format, ...);

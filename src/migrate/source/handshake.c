@@ -4,7 +4,7 @@
 
 #include <stdio.h>
 
-#include "migrate/source/follow_report.h"
+#include "libclient/report.h"
 
 static bool fail_handshake(struct import_source *s, bool is_permanent, const char *why)
 {
@@ -35,7 +35,7 @@ static bool move_to_replica(struct import_source *s, struct handshake *h)
         struct import_source replica;
         if (source_open(&replica, &target) && source_read_info(&replica, &h->info) &&
             h->info.is_linked && strcmp(h->info.replication_id, master.replication_id) == 0) {
-            follow_log("reading from the replica %s, because min-replicas-to-write of %s would "
+            print_note("reading from the replica %s, because min-replicas-to-write of %s would "
                        "count the import",
                        replica.address, s->address);
             replica.relayed_master = s->target.server;

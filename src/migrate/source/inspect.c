@@ -5,7 +5,7 @@
 #include <stdio.h>
 
 #include "base/hash.h"
-#include "migrate/source/reply_text.h"
+#include "libclient/reply_text.h"
 
 bool inspect_fail(struct import_source *s, const char *command, const struct resp_value *reply)
 {
@@ -48,17 +48,6 @@ bool inspect_has_command(struct import_source *s, const char *name, bool *has)
 
 /* ---- INFO ---- */
 
-/* Removes the first line from the text of INFO. Returns false if there is none. */
-static bool next_field(struct bytes *text, struct bytes *name, struct bytes *value)
-{
-    if (text->len == 0) return false;
-    struct bytes line = next_token(text, '\n');
-
-    *name = next_token(&line, ':');
-    *value = next_token(&line, '\r');
-    return true;
-}
-
 static bool is_one_of(struct bytes name, const char *const *names)
 {
     while (*names != NULL && !bytes_equal_nocase(name, *names))
@@ -72,40 +61,37 @@ uint64_t inspect_hash_id(struct bytes id)
     return hash64(id) >> (64 - IDENTITY_BITS);
 }
 
-static void read_history_field(struct server_state *out, struct bytes name, struct bytes value)
+/* Returns the hash of the id in a field of INFO, or 0 if the field is missing. */
+static uint64_t hash_id_field(struct bytes info, const char *name)
 {
-    int64_t number;
-
-    if (IS_ONE_OF(name, "role")) out->identity.is_replica = bytes_equal_str(value, "slave");
-    if (IS_ONE_OF(name, "master_link_status"))
-        out->identity.is_linked = bytes_equal_str(value, "up");
-    if (IS_ONE_OF(name, "loading")) out->is_loading = bytes_equal_str(value, "1");
-    if (bytes_start_with(name, "db") && bytes_start_with(value, "keys=")) out->has_keys = true;
-    if (!parse_i64(value, &number) || number < 0) return;
-    if (IS_ONE_OF(name, "master_repl_offset")) out->offset = (uint64_t)number;
-    if (IS_ONE_OF(name, "second_repl_offset")) out->previous_id_end_offset = (uint64_t)number;
-    if (IS_ONE_OF(name, "uptime_in_seconds")) out->uptime_s = (uint64_t)number;
-    if (IS_ONE_OF(name, "rdb_last_load_keys_loaded")) out->n_loaded_keys = (uint64_t)number;
+    return info_find(info, name, &info) ? inspect_hash_id(info) : 0;
 }
 
 bool inspect_read_state(struct import_source *s, struct server_state *out)
 {
     const struct resp_value *reply;
     struct bytes name, value;
-    int64_t number;
 
     if (INSPECT_CALL(s, &reply, "INFO") != CALL_OK) return false;
-    *out = (struct server_state){.n_unsaved_writes = -1};
-    for (struct bytes text = value_text(reply); next_field(&text, &name, &value);) {
-        read_history_field(out, name, value);
-        if (IS_ONE_OF(name, "run_id")) out->identity.run_id = inspect_hash_id(value);
-        if (IS_ONE_OF(name, "master_replid")) out->identity.replication_id = inspect_hash_id(value);
-        if (IS_ONE_OF(name, "master_replid2") && !bytes_start_with(value, "0000000000000000"))
-            out->identity.previous_replication_id = inspect_hash_id(value);
-        if (IS_ONE_OF(name, "total_net_repl_input_bytes"))
-            out->identity.was_never_replica = bytes_equal_str(value, "0");
-        if (IS_ONE_OF(name, "rdb_changes_since_last_save") && parse_i64(value, &number))
-            out->n_unsaved_writes = number;
+    struct bytes text = value_text(reply);
+
+    *out = (struct server_state){
+        .identity = {.run_id = hash_id_field(text, "run_id"),
+                     .replication_id = hash_id_field(text, "master_replid"),
+                     .is_replica = info_equals(text, "role", "slave"),
+                     .is_linked = info_equals(text, "master_link_status", "up"),
+                     .was_never_replica = info_equals(text, "total_net_repl_input_bytes", "0")},
+        .offset = parse_number_or_zero(info_get(text, "master_repl_offset")),
+        .previous_id_end_offset = parse_number_or_zero(info_get(text, "second_repl_offset")),
+        .uptime_s = parse_number_or_zero(info_get(text, "uptime_in_seconds")),
+        .n_loaded_keys = parse_number_or_zero(info_get(text, "rdb_last_load_keys_loaded")),
+        .is_loading = info_equals(text, "loading", "1")};
+    if (!bytes_start_with(info_get(text, "master_replid2"), "0000000000000000"))
+        out->identity.previous_replication_id = hash_id_field(text, "master_replid2");
+    if (!parse_i64(info_get(text, "rdb_changes_since_last_save"), &out->n_unsaved_writes))
+        out->n_unsaved_writes = -1;
+    while (info_next_field(&text, &name, &value)) {
+        out->has_keys |= bytes_start_with(name, "db") && bytes_start_with(value, "keys=");
         if (IS_ONE_OF(name, "rdb_last_save_time", "rdb_saves"))
             out->saves = hash64_seed(value, out->saves);
     }
@@ -136,7 +122,7 @@ bool inspect_read_silent_writes(struct import_source *s, struct silent_writes *o
 
     *out = (struct silent_writes){0};
     if (result != CALL_OK) return result == CALL_REFUSED;
-    for (struct bytes text = value_text(reply); next_field(&text, &name, &value);) {
+    for (struct bytes text = value_text(reply); info_next_field(&text, &name, &value);) {
         if (!bytes_equal_str(next_token(&name, '_'), "cmdstat")) continue;
         uint64_t *counter = silent_write_counter(out, name);
         const struct bytes calls = next_token(&value, ',');
@@ -154,9 +140,8 @@ bool inspect_list_databases(struct import_source *s, struct buf *out)
     int64_t number;
 
     if (INSPECT_CALL(s, &reply, "INFO", "keyspace") != CALL_OK) return false;
-    for (struct bytes text = value_text(reply); next_field(&text, &name, &value);)
-        if (bytes_start_with(name, "db") &&
-            parse_i64((struct bytes){name.at + 2, name.len - 2}, &number) && number >= 0 &&
+    for (struct bytes text = value_text(reply); info_next_field(&text, &name, &value);)
+        if (bytes_skip_prefix(&name, "db") && parse_i64(name, &number) && number >= 0 &&
             number <= INT32_MAX)
             buf_put_u32(out, (uint32_t)number);
     return true;

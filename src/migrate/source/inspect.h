@@ -16,9 +16,7 @@ enum call_result {
 /* Sends a command, and sets *reply unless the connection fails. */
 enum call_result inspect_call(struct import_source *s, const struct resp_value **reply, int n,
                               const char *const *args);
-#define INSPECT_CALL(s, reply, ...)                                                                \
-    inspect_call(s, reply, (int)(sizeof((const char *[]){__VA_ARGS__}) / sizeof(const char *)),    \
-                 (const char *const[]){__VA_ARGS__})
+#define INSPECT_CALL(s, reply, ...) inspect_call(s, reply, COMMAND_WORDS(__VA_ARGS__))
 /* Records an error reply to `command` as the source's error. Returns false. */
 bool inspect_fail(struct import_source *s, const char *command, const struct resp_value *reply);
 /* Records a permanent error. Returns false. */

@@ -3,11 +3,11 @@
 #include "migrate/source/locator.h"
 
 #include <pthread.h>
-#include <stdio.h>
 #include <stdlib.h>
 #include <time.h>
 
 #include "host/os/allocation.h"
+#include "libclient/report.h"
 #include "migrate/source/cluster.h"
 #include "migrate/source/sentinel.h"
 
@@ -94,7 +94,7 @@ bool source_connect(struct import_source *s, const struct import_options *option
                            (options->action != IMPORT_FOLLOW || !l->has_connected);
         pthread_mutex_unlock(&l->lock);
         if (is_open || s->is_denied || !waits || !retry_wait(&retry)) return is_open;
-        if (!has_waited) fprintf(stderr, "sennit: waiting for a failover: %s\n", s->error);
+        if (!has_waited) print_note("waiting for a failover: %s", s->error);
     }
     return false;
 }

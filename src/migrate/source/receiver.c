@@ -13,7 +13,7 @@
 
 #include "base/file_error.h"
 #include "host/os/allocation.h"
-#include "migrate/source/follow_report.h"
+#include "libclient/report.h"
 #include "migrate/source/handshake.h"
 #include "migrate/source/locator.h"
 #include "migrate/source/psync_decoder.h"
@@ -75,7 +75,7 @@ static enum step_result report_spool_error(const struct psync_receiver *r)
 {
     const int error = errno;
 
-    follow_log("cannot use the spool directory %s: %s; %s, or give another directory "
+    print_note("cannot use the spool directory %s: %s; %s, or give another directory "
                "with --spool-dir, and then run the import again; the directory needs "
                "space for the snapshot and for the writes that arrive while it is loaded",
                r->options->spool_dir, file_error_text(error), file_error_remedy(error));
@@ -106,7 +106,7 @@ static enum step_result on_snapshot_begin(struct psync_receiver *r)
     remember_history(r, r->decoder.id);
     r->history.offset = r->decoder.offset;
     if (r->id[0] != 0)
-        follow_log("full resynchronization: %s no longer has the writes after offset "
+        print_note("full resynchronization: %s no longer has the writes after offset "
                    "%llu; a larger repl-backlog-size makes this less likely",
                    r->source.address, (unsigned long long)r->status.offset);
     r->status = (struct receiver_status){.is_connected = true, .has_new_snapshot = true};
@@ -131,7 +131,7 @@ static enum step_result on_snapshot_end(struct psync_receiver *r)
 static enum step_result report_invalid_stream(struct psync_receiver *r, struct bytes cause)
 {
     source_set_error(&r->source, "invalid replication stream: ", cause);
-    follow_log("%s", r->source.error);
+    print_note("%s", r->source.error);
     return STEP_FAILED;
 }
 
@@ -145,7 +145,7 @@ static enum step_result on_partial_resync(struct psync_receiver *r)
     }
     remember_history(r, r->id);
     if (r->options->action == IMPORT_FOLLOW)
-        follow_log("partial resynchronization: continuing from offset %llu of %s%s",
+        print_note("partial resynchronization: continuing from offset %llu of %s%s",
                    (unsigned long long)r->status.offset, r->source.address,
                    r->has_new_id ? ", which has a new replication id" : "");
     r->status.is_connected = true;
@@ -254,11 +254,11 @@ static enum step_result prepare_retry(struct psync_receiver *r)
     r->failures++;
     if (r->source.is_permanent || r->source.is_denied ||
         (!follows && (r->broken_links == BROKEN_LINKS_MAX || r->failures == ATTEMPTS_MAX))) {
-        follow_log("%s", r->source.error);
+        print_note("%s", r->source.error);
         return STEP_FAILED;
     }
     if (r->failures == 1 || strcmp(r->last_logged_error, r->source.error) != 0)
-        follow_log("link is down, reconnecting: %s", r->source.error);
+        print_note("link is down, reconnecting: %s", r->source.error);
     memcpy(r->last_logged_error, r->source.error, sizeof r->last_logged_error);
     for (unsigned i = 0; i < r->failures && i < RETRY_DELAY_MAX_MS / ACK_INTERVAL_MS; i++)
         if (!r->must_stop) sleep_ms(ACK_INTERVAL_MS);

@@ -2,9 +2,11 @@
 /* Implements the requests to Sentinels. See sentinel.h. */
 #include "migrate/source/sentinel.h"
 
+#include <stdio.h>
+
+#include "libclient/reply_text.h"
 #include "libclient/report.h"
 #include "migrate/source/locator.h"
-#include "migrate/source/reply_text.h"
 
 enum {
     /* Sentinel reads its master's role every 10 seconds. */

@@ -10,8 +10,9 @@
 #include "base/text.h"
 #include "base/utf8.h"
 #include "host/os/allocation.h"
+#include "libclient/reply_text.h"
+#include "libclient/report.h"
 #include "migrate/source/cluster.h"
-#include "migrate/source/reply_text.h"
 
 enum { LOOKUP_TIMEOUT_MS = 3000 };
 
@@ -35,7 +36,7 @@ bool source_fail(struct import_source *s, const char *text)
 
 bool source_print_error(const struct import_source *s)
 {
-    fprintf(stderr, "sennit: %s\n", s->error);
+    print_note("%s", s->error);
     return false;
 }
 
@@ -161,66 +162,54 @@ static void parse_replica(struct bytes line, struct source_info *out)
         out->online_replicas[out->n_online_replicas++] = address;
 }
 
-/* Parses the fields that decide whether a replication link is safe. */
-static void parse_link_field(struct bytes name, struct bytes value, struct source_info *out)
+static void parse_info(struct bytes text, struct source_info *out)
 {
-    if (glob_match(BYTES_OF("slave[0-9]*"), name)) parse_replica(value, out);
-    if (bytes_equal_str(name, "run_id")) copy_to_str(out->run_id, sizeof out->run_id, value);
-    if (bytes_equal_str(name, "second_repl_offset"))
-        out->previous_id_end_offset = parse_number_or_zero(value);
-    if (bytes_equal_str(name, "total_net_repl_input_bytes"))
-        out->was_never_replica = bytes_equal_str(value, "0");
-    if (bytes_equal_str(name, "master_link_status")) out->is_linked = bytes_equal_str(value, "up");
-    if (bytes_equal_str(name, "loading")) out->is_loading = bytes_equal_str(value, "1");
-    if (bytes_equal_str(name, "shutdown_in_milliseconds")) out->is_shutting_down = true;
-    if (bytes_equal_str(name, "master_failover_state"))
-        out->awaits_failover = bytes_equal_str(value, "waiting-for-sync");
-    /* INFO has this field only with min-replicas-to-write, and after the role. */
-    if (bytes_equal_str(name, "min_slaves_good_slaves")) out->counts_replicas = !out->is_replica;
-}
+    struct bytes name, value, valkey_version = info_get(text, "valkey_version");
 
-static void parse_info_field(struct bytes name, struct bytes value, struct source_info *out)
-{
-    parse_link_field(name, value, out);
-    if (bytes_equal_str(name, "redis_version")) check_redis_version(value, out);
-    if (bytes_equal_str(name, "cluster_enabled")) out->is_cluster = bytes_equal_str(value, "1");
-    if (bytes_equal_str(name, "role")) out->is_replica = !bytes_equal_str(value, "master");
-    if (bytes_equal_str(name, "slave_read_only")) out->is_read_only = bytes_equal_str(value, "1");
-    if (bytes_equal_str(name, "master_host"))
-        copy_to_str(out->master.host, sizeof out->master.host, value);
-    if (bytes_equal_str(name, "master_port"))
-        out->master.port = (uint16_t)parse_number_or_zero(value);
-    if (bytes_equal_str(name, "master_replid"))
-        copy_to_str(out->replication_id, sizeof out->replication_id, value);
-    if (bytes_equal_str(name, "master_replid2"))
-        copy_to_str(out->previous_replication_id, sizeof out->previous_replication_id, value);
-    if (bytes_equal_str(name, "master_repl_offset")) out->offset = parse_number_or_zero(value);
-    if (bytes_equal_str(name, "module"))
-        out->has_redisjson |= bytes_start_with(value, "name=ReJSON,");
-    if (bytes_equal_str(name, "valkey_version"))
-        out->has_valkey_format = parse_number_or_zero(next_token(&value, '.')) >= 9;
-    if (bytes_equal_str(name, "sennit_version"))
-        snprintf(out->unsupported_reason, sizeof out->unsupported_reason,
-                 "this is a sennit server; --from names Redis, and --server names sennit");
+    *out = (struct source_info){
+        .is_cluster = info_equals(text, "cluster_enabled", "1"),
+        .is_replica = info_find(text, "role", &value) && !bytes_equal_str(value, "master"),
+        .is_read_only = info_equals(text, "slave_read_only", "1"),
+        .master.port = (uint16_t)parse_number_or_zero(info_get(text, "master_port")),
+        .offset = parse_number_or_zero(info_get(text, "master_repl_offset")),
+        .previous_id_end_offset = parse_number_or_zero(info_get(text, "second_repl_offset")),
+        .was_never_replica = info_equals(text, "total_net_repl_input_bytes", "0"),
+        .is_linked = info_equals(text, "master_link_status", "up"),
+        .is_loading = info_equals(text, "loading", "1"),
+        .awaits_failover = info_equals(text, "master_failover_state", "waiting-for-sync"),
+        .has_valkey_format = parse_number_or_zero(next_token(&valkey_version, '.')) >= 9};
+    out->is_shutting_down = info_find(text, "shutdown_in_milliseconds", &value);
+    /* INFO has this field only with min-replicas-to-write. */
+    out->counts_replicas = !out->is_replica && info_find(text, "min_slaves_good_slaves", &value);
+    copy_to_str(out->master.host, sizeof out->master.host, info_get(text, "master_host"));
+    copy_to_str(out->run_id, sizeof out->run_id, info_get(text, "run_id"));
+    copy_to_str(out->replication_id, sizeof out->replication_id, info_get(text, "master_replid"));
+    copy_to_str(out->previous_replication_id, sizeof out->previous_replication_id,
+                info_get(text, "master_replid2"));
+    while (info_next_field(&text, &name, &value)) {
+        if (glob_match(BYTES_OF("slave[0-9]*"), name)) parse_replica(value, out);
+        if (bytes_equal_str(name, "redis_version")) check_redis_version(value, out);
+        if (bytes_equal_str(name, "module"))
+            out->has_redisjson |= bytes_start_with(value, "name=ReJSON,");
+        if (bytes_equal_str(name, "sennit_version"))
+            snprintf(out->unsupported_reason, sizeof out->unsupported_reason,
+                     "this is a sennit server; --from names Redis, and --server names sennit");
+    }
 }
 
 bool source_read_info(struct import_source *s, struct source_info *out)
 {
     const struct resp_value *reply = SOURCE_CALL(s, "INFO");
-    bool has_version = false, is_sentinel = false;
+    const struct bytes text = value_text(reply);
+    struct bytes value;
 
     if (reply == NULL) return false;
-    *out = (struct source_info){0};
-    for (struct bytes text = value_text(reply); text.len > 0;) {
-        struct bytes line = next_token(&text, '\n');
-        const struct bytes name = next_token(&line, ':'), value = next_token(&line, '\r');
-        parse_info_field(name, value, out);
-        has_version |= bytes_equal_str(name, "redis_version");
-        is_sentinel |= bytes_equal_str(name, "sentinel_masters");
-    }
+    parse_info(text, out);
     if (out->replication_id[0] == 0) out->psync_obstacle = "INFO has no replication id";
-    if (is_sentinel) return source_fail(s, "this is a Sentinel; add --from-sentinel NAME");
-    return has_version || out->replication_id[0] != 0 || out->unsupported_reason[0] != 0 ||
+    if (info_find(text, "sentinel_masters", &value))
+        return source_fail(s, "this is a Sentinel; add --from-sentinel NAME");
+    return info_find(text, "redis_version", &value) || out->replication_id[0] != 0 ||
+           out->unsupported_reason[0] != 0 ||
            source_fail(s, "INFO has no redis_version; --from must name a Redis or "
                           "Valkey server, and not a proxy");
 }
@@ -256,6 +245,20 @@ struct source_master *source_list_masters(struct import_source *s, const struct 
     if (!info->is_cluster || read_cluster_masters(s, masters, n)) return masters;
     free(masters);
     return NULL;
+}
+
+bool source_find_own_master(struct import_source *s, const struct source_info *info,
+                            struct source_master *own, uint64_t *layout)
+{
+    uint32_t n;
+    struct source_master *masters = source_list_masters(s, info, &n);
+
+    if (masters == NULL) return false;
+    for (uint32_t i = 0; i < n; i++)
+        if (masters[i].is_source) *own = masters[i];
+    *layout = redis_cluster_hash_layout(masters, n);
+    free(masters);
+    return true;
 }
 
 /* ---- CLIENT LIST ---- */

@@ -89,9 +89,7 @@ bool source_print_error(const struct import_source *s);
 /* Sends a command and returns the reply. An error reply counts as a failure. A temporary error,
  * such as BUSY, is retried for as long as a call may take. */
 const struct resp_value *source_call(struct import_source *s, int n, const char *const *args);
-#define SOURCE_CALL(s, ...)                                                                        \
-    source_call(s, (int)(sizeof((const char *[]){__VA_ARGS__}) / sizeof(const char *)),            \
-                (const char *const[]){__VA_ARGS__})
+#define SOURCE_CALL(s, ...) source_call(s, COMMAND_WORDS(__VA_ARGS__))
 
 bool source_same_address(const struct endpoint *a, const struct endpoint *b);
 /* Adds an address, unless the list has that address. Returns false if the list is full. */
@@ -105,6 +103,9 @@ MUST_USE bool source_check_importable(struct import_source *s, struct source_inf
  * number. The caller frees the array. */
 struct source_master *source_list_masters(struct import_source *s, const struct source_info *info,
                                           uint32_t *n);
+/* Finds the source among those masters, and sets *layout to redis_cluster_hash_layout(). */
+MUST_USE bool source_find_own_master(struct import_source *s, const struct source_info *info,
+                                     struct source_master *own, uint64_t *layout);
 /* Fails if a Sentinel is connected to the server. */
 MUST_USE bool source_check_no_sentinel(struct import_source *s);
 /* Names the connection, and closes all other connections with that name. A command that is

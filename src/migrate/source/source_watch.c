@@ -2,7 +2,7 @@
 /* Implements source_watch.h. */
 #include "migrate/source/source_watch.h"
 
-#include "migrate/source/follow_report.h"
+#include "libclient/report.h"
 
 enum { IDLE_INTERVAL_MS = 250, BUSY_INTERVAL_MS = 1000, FAILED_INTERVAL_MS = 5000 };
 
@@ -11,11 +11,11 @@ static void abort_failover(struct source_watch *w)
     struct import_source *s = &w->connection;
 
     if (SOURCE_CALL(s, "FAILOVER", "ABORT") != NULL) {
-        follow_log("aborted the FAILOVER of %s, which has no replica that can become the master",
+        print_note("aborted the FAILOVER of %s, which has no replica that can become the master",
                    s->address);
     } else if (!w->has_reported_failover) {
         w->has_reported_failover = true;
-        follow_log("warning: the FAILOVER of %s pauses its writers, but no replica can become the "
+        print_note("warning: the FAILOVER of %s pauses its writers, but no replica can become the "
                    "master; run FAILOVER ABORT there (%s)",
                    s->address, s->error);
     }

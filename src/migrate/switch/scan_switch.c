@@ -5,7 +5,6 @@
  * The source is frozen with REPLICAOF, if that is allowed and safe. Otherwise the operator must
  * have stopped the writers. The source's count of writes must then stay the same from the start of
  * STEP_DRAIN until sennit is writable. */
-#include <stdio.h>
 
 #include "libclient/report.h"
 #include "migrate/apply/apply.h"
@@ -58,8 +57,8 @@ static bool try_to_freeze(struct switch_session *s)
         return source_print_error(&m->source);
     if (!switch_read_master_info(s)) return false;
     s->is_frozen = m->info.is_replica && m->info.is_read_only;
-    fprintf(stderr, "sennit: %s\n",
-            s->is_frozen ? "the source is now read-only"
+    print_note("%s", s->is_frozen
+                         ? "the source is now read-only"
                          : "the source cannot be made read-only, so its writers must be stopped");
     if (!s->is_frozen && m->state.n_unsaved_writes < 0)
         print_warning("INFO lacks rdb_changes_since_last_save, so only the comparison can show "

@@ -6,12 +6,12 @@
 #include <stdlib.h>
 
 #include "host/os/allocation.h"
+#include "libclient/reply_text.h"
 #include "libclient/report.h"
 #include "migrate/apply/apply.h"
 #include "migrate/apply/scan_position.h"
 #include "migrate/source/cluster.h"
 #include "migrate/source/locator.h"
-#include "migrate/source/reply_text.h"
 
 #define CONNECTION_NAME "sennit-switch"
 #define PAUSE_MS "30000"
@@ -106,7 +106,7 @@ void switch_close(struct switch_session *s)
 {
     for (uint32_t i = 0; i < s->n_masters; i++) {
         source_close(&s->masters[i].source);
-        if (s->masters[i].applier != NULL) apply_close(s->masters[i].applier);
+        apply_close(s->masters[i].applier);
     }
     for (uint32_t i = 0; i < s->n_other_nodes; i++)
         source_close(&s->other_nodes[i]);
@@ -154,9 +154,7 @@ bool switch_is_replica_of_sennit(const struct switch_session *s, const struct sw
 
     if (s->is_cluster || !m->info.is_replica) return false;
     for (uint32_t i = 0; i < s->link.n_servers; i++)
-        if (master->port == s->link.servers[i].port &&
-            strcmp(master->host, s->link.servers[i].host) == 0)
-            return true;
+        if (source_same_address(master, &s->link.servers[i])) return true;
     return master->port == 0;
 }
 

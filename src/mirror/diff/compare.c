@@ -138,9 +138,12 @@ static bool read_suspects(struct rounds *r)
 
     if (r->c->watch != NULL) return read_watched_suspects(r);
     if ((!r->is_mark_current && !pass_new_mark(r)) || !list_suspects(r)) return false;
-    return log_mark_find_changes(source, &r->copies[SIDE_SOURCE], &r->mark, &r->keys,
-                                 &r->is_mark_current) ||
-           fail_with(r, source->error);
+    r->keys.has_seen_change = false;
+    const bool ok = log_mark_advance(source, &r->copies[SIDE_SOURCE], &r->mark,
+                                     key_table_mark_changes, &r->keys);
+
+    r->is_mark_current = ok && !r->keys.has_seen_change;
+    return ok || fail_with(r, source->error);
 }
 
 /* ---- batches of buckets ---- */

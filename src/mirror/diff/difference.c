@@ -211,11 +211,9 @@ const struct scanner *difference_find(struct scanner sides[N_SIDES],
         plan_effects(&x, &effects);
         out->is_complete = true;
     }
-    if (x.n_buckets > 0) {
-        mem_free(mem, x.sums, x.n_buckets * sizeof *x.sums);
-        mem_free(mem, x.is_seen, x.n_buckets);
-        mem_free(mem, x.is_replaced, x.n_buckets);
-    }
+    mem_free(mem, x.sums, x.n_buckets * sizeof *x.sums);
+    mem_free(mem, x.is_seen, x.n_buckets);
+    mem_free(mem, x.is_replaced, x.n_buckets);
     key_table_free(&x.keys);
     buf_free(&x.copy.streams);
     buf_free(&x.fetched);

@@ -3,7 +3,6 @@
 #include "mirror/diff/in_flight.h"
 
 #include "base/minmax.h"
-#include "base/text.h"
 #include "mirror/feed/parse.h"
 
 enum { POLL_MS = 100, TIMELESS_ENTRIES_MAX = 500 };
@@ -19,20 +18,15 @@ static const struct resp_value *read_end(struct scanner *source, struct bytes na
 
 static void set_id(struct buf *id, const struct resp_value *entry)
 {
-    const struct bytes text = value_text(value_array_at(entry, 0));
-
-    buf_set(id, text);
+    buf_set(id, value_text(value_array_at(entry, 0)));
 }
 
 static int64_t get_latest_time(const struct resp_value *entry)
 {
-    static const char *const names[] = {"commit", "closed", "promised"};
-    int64_t time_ms, latest_ms = 0;
+    const struct resp_value *fields = value_array_at(entry, 1);
 
-    for (size_t i = 0; i < sizeof names / sizeof *names; i++)
-        if (parse_i64(row_get_text(value_array_at(entry, 1), names[i]), &time_ms))
-            latest_ms = max_i64(latest_ms, time_ms);
-    return latest_ms;
+    return max_i64(max_i64(row_parse_number(fields, "commit"), row_parse_number(fields, "closed")),
+                   row_parse_number(fields, "promised"));
 }
 
 /* The entry for the id `$` may lack a time, so the time comes from a later entry. */
@@ -80,11 +74,10 @@ static bool load_cut_time(struct target *t, struct target_keyspace *k, struct by
                           struct completeness *out)
 {
     struct keyspace_state state;
-    bool has_changed = false;
 
     *out = (struct completeness){.time_ms = INT64_MAX};
     if (!k->is_mirror) return true;
-    if (target_reload_record(t, k, &has_changed) != MIRROR_OK) return false;
+    if (target_reload_record(t, k) != MIRROR_OK) return false;
     if (k->record.state == RECORD_IN_JOURNAL || k->record.state == RECORD_LOADING)
         out->time_ms = 0;
     else if (k->record.state == RECORD_AT_CUT && get_saved_state(k, &state) &&
@@ -103,8 +96,7 @@ enum wait_result log_mark_await(const struct log_mark *mark, struct target *t,
     struct completeness stored;
 
     t->deadline_ms = clock_ms() + timeout_ms;
-    if (target_get(t, keyspace, &k) != MIRROR_OK || target_refresh(t, k) != MIRROR_OK)
-        return WAIT_FAILED;
+    if (target_get_fresh(t, keyspace, &k) != MIRROR_OK) return WAIT_FAILED;
     /* A mirror of `default` may be about to create the keyspace. */
     if (!k->exists && target_get(t, BYTES_OF("default"), &k) != MIRROR_OK) return WAIT_FAILED;
     for (uint64_t stamp = k->record.stamp; clock_ms() < t->deadline_ms; sleep_ms(POLL_MS)) {
@@ -177,27 +169,5 @@ bool log_mark_advance(struct scanner *source, const struct keyspace_summary *k,
     mark->positions = advanced;
     buf_free(&r.id);
     buf_free(&r.end_id);
-    return ok;
-}
-
-struct marking {
-    struct key_table *keys;
-    bool is_idle;
-};
-
-static void mark_changes(void *marking, struct bytes effects)
-{
-    struct marking *m = marking;
-
-    m->is_idle &= !key_table_mark_changes(m->keys, effects);
-}
-
-bool log_mark_find_changes(struct scanner *source, const struct keyspace_summary *k,
-                           struct log_mark *mark, struct key_table *keys, bool *is_idle)
-{
-    struct marking m = {keys, true};
-    const bool ok = log_mark_advance(source, k, mark, mark_changes, &m);
-
-    *is_idle = ok && m.is_idle;
     return ok;
 }

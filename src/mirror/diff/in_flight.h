@@ -35,7 +35,3 @@ MUST_USE bool log_mark_advance(struct scanner *source, const struct keyspace_sum
                                struct log_mark *mark,
                                void (*on_effects)(void *context, struct bytes effects),
                                void *context);
-/* Sets `has_changed` in the rows of the keys that have changed since the mark, and advances the mark. Sets *is_idle to
- * whether no key at all has changed. */
-MUST_USE bool log_mark_find_changes(struct scanner *source, const struct keyspace_summary *k,
-                                    struct log_mark *mark, struct key_table *keys, bool *is_idle);

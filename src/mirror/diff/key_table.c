@@ -81,21 +81,20 @@ static void mark_key(struct key_table *t, struct bytes key)
     if (row != NULL) row->has_changed = true;
 }
 
-bool key_table_mark_changes(struct key_table *t, struct bytes effects)
+void key_table_mark_changes(void *table, struct bytes effects)
 {
-    bool has_key = false;
+    struct key_table *t = table;
     struct key_row *row;
     struct effect e;
 
     for (struct cursor in = cursor_of(effects); effect_decode(&in, &e) == EFFECT_OK;) {
         if ((e.flags & EFFECT_SYSTEM) != 0) continue;
-        has_key = true;
+        t->has_seen_change = true;
         if (e.kind != EFFECT_FLUSH) mark_key(t, e.key);
         if (e.kind == EFFECT_RENAME) mark_key(t, e.value);
         for (uint64_t at = 0; e.kind == EFFECT_FLUSH && (row = key_table_next(t, &at)) != NULL;)
             row->has_changed = true;
     }
-    return has_key;
 }
 
 enum key_difference key_row_difference(const struct key_row *row)

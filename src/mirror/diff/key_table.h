@@ -27,8 +27,9 @@ struct key_table {
     struct mem *mem;
     struct hmap rows;
     size_t bytes;
-    bool is_frozen; /* Keys without a row are ignored. */
-    bool is_full;   /* The table has reached KEY_TABLE_BYTES_MAX, and lacks keys. */
+    bool has_seen_change; /* key_table_mark_changes() has met any key, with or without a row. */
+    bool is_frozen;       /* Keys without a row are ignored. */
+    bool is_full;         /* The table has reached KEY_TABLE_BYTES_MAX, and lacks keys. */
 };
 
 struct key_table key_table_new(struct mem *mem);
@@ -40,8 +41,7 @@ MUST_USE bool key_table_add(struct key_table *t, enum side side, struct bytes ha
 struct key_row *key_table_find(const struct key_table *t, struct bytes key);
 /* Iterates over the rows. Start with *at set to 0. */
 struct key_row *key_table_next(const struct key_table *t, uint64_t *at);
-/* Sets `has_changed` in the rows of the keys that the effects change. Returns whether the effects
- * change any user's key. */
-bool key_table_mark_changes(struct key_table *t, struct bytes effects);
+/* Sets `has_changed` in the rows of the keys that `effects` change. `table` is a key_table. */
+void key_table_mark_changes(void *table, struct bytes effects);
 /* Returns how the target's key differs from the source's. */
 enum key_difference key_row_difference(const struct key_row *row);

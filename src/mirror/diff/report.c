@@ -24,15 +24,6 @@ static const struct {
 
 /* ---- the keyspaces ---- */
 
-static bool contains_name(struct bytes names, struct bytes name)
-{
-    struct bytes other;
-
-    for (struct cursor in = cursor_of(names); get_blob(&in, &other);)
-        if (bytes_equal(other, name)) return true;
-    return false;
-}
-
 /* Adds the names of a cluster's keyspaces to a list of blobs. */
 static bool read_catalog(struct scanner *side, char catalog_name[64], struct buf *names)
 {
@@ -48,7 +39,7 @@ static bool read_catalog(struct scanner *side, char catalog_name[64], struct buf
     if (list == NULL) return false;
     for (struct cursor in = cursor_of(row_get_text(value_array_at(list + 1, 1), "effects"));
          catalog_next(&in, CATALOG_KEYSPACE, &item);)
-        if (!contains_name(buf_bytes(names), item.name)) buf_put_blob(names, item.name);
+        carried_set(names, "", item.name, true);
     return true;
 }
 
@@ -64,7 +55,7 @@ static int prepare(struct comparer *c, const struct mirror_options *o, struct bu
     if (strcmp(c->catalog_name, target_catalog) == 0)
         return print_problem("--from and --to are the same cluster");
     for (int i = 0; i < o->keyspaces.n; i++)
-        if (!contains_name(buf_bytes(names), bytes_of_str(o->keyspaces.items[i])))
+        if (!carried_contains(buf_bytes(names), "", bytes_of_str(o->keyspaces.items[i])))
             return print_problem("%s: %s", o->keyspaces.items[i],
                                  error_by_code(ERROR_NOKEYSPACE)->text);
     if (o->keyspaces.n > 0) names->len = 0;

@@ -8,7 +8,7 @@
 #include "base/minmax.h"
 #include "base/text.h"
 #include "host/os/entropy.h"
-#include "mirror/mirror.h"
+#include "mirror/feed/reader.h"
 
 enum {
     BUCKET_KEYS = 16,
@@ -58,20 +58,17 @@ void scanner_close(struct scanner *c)
 static const struct resp_value *send_once(struct scanner *c, struct bytes request)
 {
     struct cluster_link *l = &c->link;
-    const struct resp_value *reply;
+    const struct resp_value *reply = NULL;
 
-    if (!l->is_open && !link_reconnect(l)) {
-        (void)scanner_fail(c, "%s", l->error);
-        return NULL;
+    if (l->is_open || link_reconnect(l)) {
+        const uint64_t sent_ms = clock_ms();
+
+        l->client.reply_max = REPLY_MAX_BYTES;
+        if (link_send(l, request)) reply = link_receive(l);
+        if (reply != NULL) scan_cost_add_reply(&c->cost, clock_ms() - sent_ms);
     }
-    l->client.reply_max = REPLY_MAX_BYTES;
-    const uint64_t sent_ms = clock_ms();
-    if (resp_client_send(&l->client, request) && resp_client_receive(&l->client, &reply)) {
-        scan_cost_add_reply(&c->cost, clock_ms() - sent_ms);
-        return reply;
-    }
-    (void)scanner_fail(c, "%s", l->client.error);
-    return NULL;
+    if (reply == NULL) (void)scanner_fail(c, "%s", l->error);
+    return reply;
 }
 
 /* Returns the reply, which may be a permanent error. */
@@ -88,24 +85,11 @@ static const struct resp_value *call(struct scanner *c, const struct bytes *args
         if (reply != NULL && reply->kind == VALUE_ERROR)
             (void)scanner_fail(c, "%.*s", BYTES_ARGS(reply->text));
         if (reply != NULL && is_transient_or_full_error(reply)) reply = NULL;
-        if (reply == NULL) mirror_avoid_server(&c->link);
+        if (reply == NULL) link_avoid_server(&c->link);
     } while (reply == NULL && !c->is_cancelled && retry_wait(&retry));
     buf_free(&request);
     c->is_error_permanent |= reply != NULL && has_error_code(reply, "NOPERM");
     return reply;
-}
-
-static bool is_pair(const struct resp_value *v)
-{
-    return v->kind == VALUE_ARRAY && v->n == 2;
-}
-
-static bool is_entry_list(const struct resp_value *list)
-{
-    if (list->kind != VALUE_ARRAY || list->n == 0) return false;
-    FOR_ELEMENTS (entry, list)
-        if (!is_pair(entry)) return false;
-    return true;
 }
 
 const struct resp_value *scanner_read(struct scanner *c, struct bytes name, struct bytes id,
@@ -122,25 +106,18 @@ const struct resp_value *scanner_read(struct scanner *c, struct bytes name, stru
     args[n++] = id;
     const struct resp_value *reply = call(c, args, n);
     if (reply == NULL || reply->kind == VALUE_ERROR) return NULL;
-    if (reply->kind == VALUE_ARRAY && reply->n == 1 && is_pair(reply + 1) &&
-        is_entry_list(value_array_at(reply + 1, 1)))
-        return value_array_at(reply + 1, 1);
+    const struct resp_value *list = feed_reply_entries(reply);
+
+    if (list != NULL && list->n > 0) return list;
     (void)fail_as_unexpected(c);
     return NULL;
 }
 
 /* ---- keyspaces ---- */
 
-static const struct resp_value *call_for_keyspace(struct scanner *c, const char *container,
-                                                  const char *verb, struct bytes keyspace)
-{
-    return call(c, (const struct bytes[]){bytes_of_str(container), bytes_of_str(verb), keyspace},
-                3);
-}
-
 uint64_t scanner_estimate_keys(struct scanner *c, struct bytes keyspace)
 {
-    const struct resp_value *list = call_for_keyspace(c, "SHARD", "LIST", keyspace);
+    const struct resp_value *list = call(c, WORDS(BYTES_OF("SHARD"), BYTES_OF("LIST"), keyspace));
     uint64_t sum = 0, shard = 0, shard_keys = 0;
 
     c->is_error_permanent = false;
@@ -158,7 +135,8 @@ uint64_t scanner_estimate_keys(struct scanner *c, struct bytes keyspace)
 
 bool scanner_describe(struct scanner *c, struct bytes keyspace, struct keyspace_summary *out)
 {
-    const struct resp_value *reply = call_for_keyspace(c, "KEYSPACE", "INFO", keyspace);
+    const struct resp_value *reply = call(c,
+                                          WORDS(BYTES_OF("KEYSPACE"), BYTES_OF("INFO"), keyspace));
 
     *out = (struct keyspace_summary){.streams = out->streams};
     out->streams.len = 0;
@@ -167,7 +145,7 @@ bool scanner_describe(struct scanner *c, struct bytes keyspace, struct keyspace_
     const struct bytes mode = row_get_text(reply, "mode");
     out->exists = true;
     out->has_leader = bytes_equal_str(mode, "raft") || bytes_equal_str(mode, "primary");
-    reply = call_for_keyspace(c, "KEYSPACE", "FEED", keyspace);
+    reply = call(c, WORDS(BYTES_OF("KEYSPACE"), BYTES_OF("FEED"), keyspace));
     if (reply == NULL || reply->kind == VALUE_ERROR) return false;
     if (reply->kind != VALUE_ARRAY || reply->n == 0) return fail_as_unexpected(c);
     for (uint32_t i = 0; i < reply->n; i++) {
@@ -181,7 +159,8 @@ bool scanner_describe(struct scanner *c, struct bytes keyspace, struct keyspace_
 
 const struct resp_value *scanner_read_catalog(struct scanner *c)
 {
-    const struct resp_value *reply = call_for_keyspace(c, "KEYSPACE", "FEED", BYTES_OF("*"));
+    const struct resp_value *reply = call(
+        c, WORDS(BYTES_OF("KEYSPACE"), BYTES_OF("FEED"), BYTES_OF("*")));
 
     if (reply == NULL || reply->kind == VALUE_ERROR) return NULL;
     const struct bytes stream = reply->kind == VALUE_ARRAY && reply->n == 1 ? value_text(reply + 1)
@@ -255,7 +234,7 @@ bool scan_next_entry(struct scanner *c, struct scan *s)
     if (!is_first && row_text_equals(fields, "snapshot", "begin"))
         return scanner_fail(c, "a snapshot was interrupted, for example by a failover");
     buf_set(&s->id, id);
-    if (!parse_i64(row_get_text(fields, "commit"), &s->commit_ms)) s->commit_ms = 0;
+    s->commit_ms = row_parse_number(fields, "commit");
     if (!parse_i64(row_get_text(fields, "size"), &size) || size < 0) size = USUAL_ENTRY_BYTES;
     scan_cost_add_entry(&c->cost, (uint64_t)size, is_first);
     c->is_in_snapshot = s->commit_ms == 0;

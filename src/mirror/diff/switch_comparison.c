@@ -9,7 +9,6 @@
 #include "libclient/report.h"
 
 enum {
-    SET_SCALE = 32, /* Allows 8 million changed keys in each keyspace. */
     LOG_READ_INTERVAL_MS = 500,
     /* A key differs after this many mismatches, because a replica in MODE multi may lag. */
     MISMATCHES_NEEDED = 5,
@@ -32,14 +31,6 @@ struct compared_keyspace {
 static bool is_frozen(const struct switch_comparison *c)
 {
     return c->driver->freeze_ms != 0;
-}
-
-static struct key_set new_key_set(struct switch_comparison *c)
-{
-    struct key_set set = key_set_new(c->mem);
-
-    set.scale = SET_SCALE;
-    return set;
 }
 
 /* Stops comparing the changes of a keyspace. Returns false. */
@@ -182,10 +173,10 @@ static void compare_changed_keys(struct switch_comparison *c, struct compared_ke
     struct pass_limits limits = c->driver->limits;
     struct key_set pending = k->changed;
 
-    k->changed = new_key_set(c);
+    k->changed = key_set_new(c->mem, KEY_SET_LARGE);
     bool has_more = pending.keys.len > 0 && (is_frozen(c) || wait_for_target(c, k));
     for (unsigned round = 1; has_more; round++) {
-        struct key_set mismatches = new_key_set(c);
+        struct key_set mismatches = key_set_new(c->mem, KEY_SET_LARGE);
         const bool is_last = round == MISMATCHES_NEEDED;
         has_more = find_mismatches(c, k, &pending, limits, &mismatches) &&
                    count_mismatches(k, &mismatches, is_last) > 0 && !is_last;
@@ -284,7 +275,7 @@ void switch_comparison_add(struct switch_comparison *c, const char *keyspace, ui
     snprintf(k->name, sizeof k->name, "%s", keyspace);
     k->database = database;
     k->summary.streams = k->mark.positions = k->result.listed = buf_new(c->mem);
-    k->changed = new_key_set(c);
+    k->changed = key_set_new(c->mem, KEY_SET_LARGE);
 }
 
 void switch_comparison_close(struct switch_comparison *c)

@@ -3,7 +3,6 @@
 #include "mirror/diff/verifier.h"
 
 #include <pthread.h>
-#include <signal.h>
 #include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -326,7 +325,7 @@ void verifier_note_change(struct verifier *v, struct bytes keyspace, struct byte
     if (v == NULL) return;
     pthread_mutex_lock(&v->lock);
     if (v->watched != NULL && bytes_equal_str(keyspace, v->current))
-        (void)key_table_mark_changes(v->watched, effects);
+        key_table_mark_changes(v->watched, effects);
     pthread_mutex_unlock(&v->lock);
 }
 

@@ -8,9 +8,9 @@
 
 #include "base/minmax.h"
 #include "base/text.h"
-#include "data/effect.h"
 #include "host/os/memory.h"
 #include "mirror/feed/parse.h"
+#include "mirror/feed/source.h"
 #include "mirror/feed/streams.h"
 
 enum {
@@ -22,8 +22,6 @@ enum {
     MOVE_PAUSE_MS_MAX = 30000,
     STALL_MS = 10000, /* A closed time that stays the same for this long is a problem. */
 };
-
-#define EPOCH_PREFIX "epoch/"
 
 PRINTF_LIKE(3, 4)
 static void stop(struct cluster_feed *f, enum cluster_feed_state state, const char *format, ...)
@@ -124,15 +122,6 @@ static bool announces_snapshots(struct bytes next)
 
 /* ---- the catalog stream ---- */
 
-static bool is_selected(const struct cluster_feed *f, struct bytes keyspace)
-{
-    const struct arg_list *names = f->options.keyspaces;
-
-    for (int i = 0; i < names->n; i++)
-        if (bytes_equal_str(keyspace, names->items[i])) return true;
-    return names->n == 0;
-}
-
 static bool is_in_default(const struct cluster_stream *s)
 {
     return s->feed->shard != CATALOG_SHARD && strcmp(s->feed->keyspace, "default") == 0;
@@ -152,7 +141,8 @@ static void add_announced_streams(struct cluster_feed *f, struct bytes streams,
                                   const struct cluster_entry *entry)
 {
     const bool is_adopted = entry->adopted.len > 0;
-    const bool has_adopted_keys = is_adopted && is_selected(f, BYTES_OF("default"));
+    const bool has_adopted_keys = is_adopted &&
+                                  arg_list_selects(f->options.keyspaces, BYTES_OF("default"));
     const bool needs_snapshots = is_adopted && (!has_adopted_keys ||
                                                 has_later_default_snapshot(f, entry->commit_ms));
     struct stream_name_parts name;
@@ -167,7 +157,8 @@ static void add_announced_streams(struct cluster_feed *f, struct bytes streams,
                                           .first_slot = item.first_slot,
                                           .last_slot = item.last_slot};
         /* After a restart, the sink may already have resumed the stream. */
-        if (has_adopted_keys || is_selected(f, name.keyspace)) (void)cluster_feed_add_stream(f, &p);
+        if (has_adopted_keys || arg_list_selects(f->options.keyspaces, name.keyspace))
+            (void)cluster_feed_add_stream(f, &p);
     }
 }
 
@@ -187,26 +178,15 @@ static void require_epoch(struct cluster_feed *f, int64_t shard, int64_t epoch, 
 
 static void follow_forced_failovers(struct cluster_feed *f, const struct cluster_entry *entry)
 {
-    const size_t skip = strlen(EPOCH_PREFIX);
-    struct cursor in = cursor_of(entry->effects);
-    struct effect e;
+    struct catalog_item item;
     int64_t shard, epoch;
 
-    while (effect_decode(&in, &e) == EFFECT_OK)
-        if (e.kind == EFFECT_PUT && bytes_start_with(e.key, EPOCH_PREFIX) &&
-            parse_i64((struct bytes){e.key.at + skip, e.key.len - skip}, &shard) &&
-            parse_i64(e.value, &epoch))
+    for (struct cursor in = cursor_of(entry->effects); catalog_next(&in, "epoch/", &item);)
+        if (!item.is_deleted && parse_i64(item.name, &shard) && parse_i64(item.value, &epoch))
             require_epoch(f, shard, epoch, entry->commit_ms);
 }
 
 /* ---- entries ---- */
-
-int64_t feed_entry_get_time(const struct feed_entry *e, const char *name)
-{
-    int64_t time_ms;
-
-    return parse_i64(row_get_text(e->fields, name), &time_ms) && time_ms > 0 ? time_ms : 0;
-}
 
 /* Decodes an entry, and updates the stream's times. */
 static struct cluster_entry accept_entry(struct cluster_feed *f, struct cluster_stream *s,
@@ -214,7 +194,7 @@ static struct cluster_entry accept_entry(struct cluster_feed *f, struct cluster_
 {
     struct cluster_entry entry = {.id = e->id,
                                   .effects = e->data,
-                                  .commit_ms = feed_entry_get_time(e, "commit"),
+                                  .commit_ms = row_parse_number(e->fields, "commit"),
                                   .begins_snapshot = bytes_equal_str(e->snapshot, "begin"),
                                   .is_txn_part = row_get_text(e->fields, "txn").len > 0,
                                   .txn_shards = row_get_text(e->fields, "shards"),
@@ -232,12 +212,12 @@ static struct cluster_entry accept_entry(struct cluster_feed *f, struct cluster_
         entry.commit_ms = max_i64(entry.commit_ms, s->closed_ms);
     entry.ends_snapshot = entry.commit_ms != 0 && s->snapshot_ms == INT64_MAX;
     if (entry.ends_snapshot) s->snapshot_ms = entry.commit_ms;
-    entry.closed_ms = s->closed_ms = max_i64(s->closed_ms, feed_entry_get_time(e, "closed"));
+    entry.closed_ms = s->closed_ms = max_i64(s->closed_ms, row_parse_number(e->fields, "closed"));
     entry.is_state = entry.commit_ms != 0 && row_get_text(e->fields, "current").len > 0;
     /* In MODE paxos, the closed time is the proof. Version 0.4.0 has no better one in any mode. */
     if (entry.is_state &&
         !completeness_parse(row_get_text(e->fields, "complete"), &entry.completeness))
-        entry.completeness.time_ms = feed_entry_get_time(e, "closed");
+        entry.completeness.time_ms = row_parse_number(e->fields, "closed");
     return entry;
 }
 
@@ -274,10 +254,9 @@ static void detect_stall(struct cluster_feed *f, struct cluster_stream *s)
 
 void cluster_feed_note_feature_level(struct cluster_feed *f, const struct resp_value *fields)
 {
-    int64_t level;
+    const int64_t level = row_parse_number(fields, "level");
 
-    if (parse_i64(row_get_text(fields, "level"), &level) && level > f->feature_level)
-        f->feature_level = (int)min_i64(level, INT16_MAX);
+    if (level > f->feature_level) f->feature_level = (int)min_i64(level, INT16_MAX);
 }
 
 static void handle_entries(struct cluster_feed *f, const struct feed_event *event)
@@ -292,7 +271,7 @@ static void handle_entries(struct cluster_feed *f, const struct feed_event *even
         if ((entry.is_txn_part || entry.ends_snapshot) &&
             (progress.earliest_part_ms == 0 || entry.commit_ms < progress.earliest_part_ms))
             progress.earliest_part_ms = entry.commit_ms;
-        progress.promised_ms = feed_entry_get_time(e, "promised");
+        progress.promised_ms = row_parse_number(e->fields, "promised");
         attach_successors(f, e->next);
         if (s->feed->shard == CATALOG_SHARD) {
             add_announced_streams(f, row_get_text(e->fields, "streams"), &entry);
@@ -374,23 +353,12 @@ static void repair_stream(struct cluster_feed *f, struct cluster_stream *s, bool
     s->failure = NULL;
 }
 
-/* Returns the field `streams` of a reply to XREAD that has one entry, or an empty text. */
-static struct bytes get_listed_streams(const struct resp_value *v)
-{
-    static const uint32_t path[] = {0, 1, 0,
-                                    1}; /* The stream, its entries, the entry, its fields. */
-
-    for (size_t i = 0; i < sizeof path / sizeof *path; i++) {
-        if (v == NULL || v->kind != VALUE_ARRAY || v->n <= path[i]) return BYTES_OF("");
-        v = value_array_at(v, path[i]);
-    }
-    return row_get_text(v, "streams");
-}
-
 static void repair_failed_streams(struct cluster_feed *f)
 {
-    const struct bytes streams = get_listed_streams(
+    const struct resp_value *entry = source_find_first_entry(
         feed_reader_query(&f->reader, COMMAND_WORDS("XREAD", "STREAMS", f->catalog_name, "0")));
+    const struct bytes streams = row_get_text(entry != NULL ? value_array_at(entry, 1) : NULL,
+                                              "streams");
 
     f->repair_due_ms = streams.len > 0 ? 0 : clock_ms() + REPAIR_RETRY_MS;
     if (streams.len == 0) f->sink.on_problem(f->sink.context, NULL, f->reader.link.error);

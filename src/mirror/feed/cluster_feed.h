@@ -164,8 +164,6 @@ struct stream_position cluster_stream_position(const struct cluster_stream *s);
 enum cluster_feed_state cluster_feed_poll(struct cluster_feed *f, struct pollfd *caller_fds,
                                           size_t n_caller_fds, int timeout_ms);
 
-/* Returns a field such as `closed`, or 0 if the entry lacks it. */
-int64_t feed_entry_get_time(const struct feed_entry *e, const char *name);
 /* Updates `feature_level` from the fields of a catalog entry. */
 void cluster_feed_note_feature_level(struct cluster_feed *f, const struct resp_value *fields);
 

@@ -3,33 +3,20 @@
 #include "mirror/feed/completeness_text.h"
 
 #include <stdio.h>
-#include <time.h>
 
 #include "libclient/report.h"
-
-const char *format_utc(int64_t time_ms, char out[UTC_TEXT_SIZE])
-{
-    const time_t seconds = time_ms / 1000;
-    struct tm utc;
-    const size_t len = gmtime_r(&seconds, &utc) != NULL
-                           ? strftime(out, UTC_TEXT_SIZE - 8, "%Y-%m-%dT%H:%M:%S", &utc)
-                           : 0;
-
-    snprintf(out + len, UTC_TEXT_SIZE - len, ".%03dZ", (int)(time_ms % 1000));
-    return out;
-}
 
 static const char *describe(const struct completeness *c, const char *before, const char *after,
                             char out[EXCEPTION_TEXT_SIZE])
 {
-    char time[UTC_TEXT_SIZE];
+    char time[TIMESTAMP_TEXT_MAX];
 
     out[0] = 0;
     if (completeness_has_exception(c))
         snprintf(out, EXCEPTION_TEXT_SIZE, "%swrites at %s%s%s%s", before,
                  strcmp(c->servers, COMPLETENESS_ANY_SERVER) == 0 ? "any server" : c->servers,
                  c->except_ms != 0 ? " after " : "",
-                 c->except_ms != 0 ? format_utc(c->except_ms, time) : "", after);
+                 c->except_ms != 0 ? timestamp_format(c->except_ms, time) : "", after);
     return out;
 }
 

@@ -3,11 +3,10 @@
 #pragma once
 
 #include "data/archive/completeness.h"
+#include "libclient/output/timestamp.h"
 
-enum { UTC_TEXT_SIZE = 40, EXCEPTION_TEXT_SIZE = COMPLETENESS_SERVERS_SIZE + UTC_TEXT_SIZE + 48 };
+enum { EXCEPTION_TEXT_SIZE = COMPLETENESS_SERVERS_SIZE + TIMESTAMP_TEXT_MAX + 48 };
 
-/* Writes a time such as 2026-01-02T03:04:05.678Z, and returns `out`. */
-const char *format_utc(int64_t time_ms, char out[UTC_TEXT_SIZE]);
 /* Writes "writes at s3 after TIME", or an empty text without an exception. Returns `out`. */
 const char *describe_exception(const struct completeness *c, char out[EXCEPTION_TEXT_SIZE]);
 /* Prints a warning if a one-time backup has an exception. */

@@ -7,6 +7,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+#include "base/minmax.h"
 #include "host/os/allocation.h"
 #include "libclient/job_mode.h"
 #include "mirror/feed/parse.h"
@@ -60,9 +61,7 @@ void feed_reader_close(struct feed_reader *r)
 /* Makes the next connection go to another server than `server`. */
 static void avoid_server(struct cluster_link *l, uint32_t server)
 {
-    if (l->current != server) return;
-    link_close(l);
-    l->current = (server + 1) % l->n_servers;
+    if (l->current == server) link_avoid_server(l);
 }
 
 void feed_stream_change_server(struct feed_reader *r, struct feed_stream *s)
@@ -81,7 +80,7 @@ static void skip_owed_reply(struct feed_reader *r)
     r->owes_reply = false;
     if (!can_receive) return;
     if (!resp_client_receive(&l->client, &reply) || is_transient_error(reply))
-        avoid_server(l, l->current);
+        link_avoid_server(l);
     else if (reply->kind == VALUE_ERROR)
         snprintf(r->notify_error, sizeof r->notify_error, "%.*s", BYTES_ARGS(reply->text));
 }
@@ -93,7 +92,7 @@ void feed_reader_notify(struct feed_reader *r, int n, const char *const *args)
     skip_owed_reply(r);
     r->owes_reply = (l->is_open || link_connect_by_index(l, l->current)) &&
                     resp_client_send_command(&l->client, n, args);
-    if (!r->owes_reply) avoid_server(l, l->current);
+    if (!r->owes_reply) link_avoid_server(l);
 }
 
 const struct resp_value *feed_reader_query(struct feed_reader *r, int n, const char *const *args)
@@ -109,7 +108,7 @@ const struct resp_value *feed_reader_query(struct feed_reader *r, int n, const c
             if (reply != NULL) return reply;
             if (l->is_open && !is_transient_error(l->client.values)) return NULL;
         }
-        avoid_server(l, l->current);
+        link_avoid_server(l);
     }
     return NULL;
 }
@@ -120,10 +119,7 @@ const struct resp_value *feed_reader_query(struct feed_reader *r, int n, const c
 static struct feed_event fail_stream(struct feed_reader *r, struct feed_stream *s, const char *code,
                                      struct bytes text)
 {
-    char *error = feed_copy_text(text);
-
-    snprintf(r->link.error, sizeof r->link.error, "%s%s", code, error);
-    free(error);
+    link_fail(&r->link, "%s%.*s", code, BYTES_ARGS(text));
     r->failure = (struct resp_value){VALUE_ERROR, bytes_of_str(r->link.error), .span = 1};
     feed_stream_disconnect(s);
     s->has_failed = true;
@@ -136,12 +132,10 @@ static struct feed_event schedule_stream_retry(struct feed_reader *r, struct fee
 {
     const uint64_t pause_ms = (uint64_t)s->n_failures++ * RETRY_STEP_MS;
     char address[CONFIG_ENDPOINT_TEXT_MAX];
-    char *error = feed_copy_text(why);
 
     endpoint_format(&r->link.servers[s->server_index], address);
-    snprintf(r->link.error, sizeof r->link.error, "%s%s%.600s", s->is_connected ? address : "",
-             s->is_connected ? ": " : "", error);
-    free(error);
+    link_fail(&r->link, "%s%s%.*s", s->is_connected ? address : "", s->is_connected ? ": " : "",
+              (int)min_u64(why.len, 600), (const char *)why.at);
     feed_stream_disconnect(s);
     avoid_server(&r->link, s->server_index);
     s->due_ms = clock_ms() + (pause_ms < RETRY_MAX_MS ? pause_ms : RETRY_MAX_MS);
@@ -175,9 +169,7 @@ static struct feed_event connect_stream(struct feed_reader *r, struct feed_strea
 
 static uint64_t hang_timeout_ms(const struct feed_reader *r, const struct feed_stream *s)
 {
-    const uint32_t doublings = s->n_timeouts < HANG_TIMEOUT_DOUBLINGS_MAX
-                                   ? s->n_timeouts
-                                   : HANG_TIMEOUT_DOUBLINGS_MAX;
+    const uint64_t doublings = min_u64(s->n_timeouts, HANG_TIMEOUT_DOUBLINGS_MAX);
 
     return r->options.block_ms + ((uint64_t)HANG_TIMEOUT_MS << doublings);
 }
@@ -235,14 +227,18 @@ static bool send_next_request(struct feed_reader *r, struct feed_stream *s)
 
 /* ---- replies ---- */
 
-static bool is_pair(const struct resp_value *v)
+const struct resp_value *feed_reply_entries(const struct resp_value *reply)
 {
-    return v->kind == VALUE_ARRAY && v->n == 2;
+    if (reply == NULL || reply->n != 1 || reply[1].n != 2) return NULL;
+    const struct resp_value *list = value_array_at(reply + 1, 1);
+
+    FOR_ELEMENTS (entry, list)
+        if (entry->n != 2) return NULL;
+    return list->kind == VALUE_ARRAY ? list : NULL;
 }
 
 static bool parse_entry(const struct resp_value *v, struct feed_entry *out)
 {
-    if (!is_pair(v)) return false;
     const struct resp_value *fields = value_array_at(v, 1),
                             *data = value_map_get(fields, "changes");
     if (data == NULL) data = value_map_get(fields, "effects");
@@ -258,17 +254,16 @@ static bool parse_entry(const struct resp_value *v, struct feed_entry *out)
 /* Fills r->entries from the reply to XREAD. Returns false if the reply is malformed. */
 static bool parse_entries(struct feed_reader *r, const struct resp_value *reply, uint32_t *n)
 {
+    const struct resp_value *list = feed_reply_entries(reply);
+
     *n = 0;
-    if (reply->kind == VALUE_NULL) return true;
-    if (reply->kind != VALUE_ARRAY || reply->n != 1 || !is_pair(reply + 1)) return false;
-    const struct resp_value *list = value_array_at(reply + 1, 1), *v = list + 1;
-    if (list->kind != VALUE_ARRAY) return false;
+    if (list == NULL) return reply->kind == VALUE_NULL;
     if (list->n > r->entries_cap) {
         r->entries_cap = list->n;
         r->entries = realloc_or_exit(r->entries, list->n * sizeof *r->entries);
     }
-    for (; *n < list->n; ++*n, v += v->span)
-        if (!parse_entry(v, &r->entries[*n])) return false;
+    FOR_ELEMENTS (v, list)
+        if (!parse_entry(v, &r->entries[(*n)++])) return false;
     return true;
 }
 

@@ -153,6 +153,8 @@ void feed_reader_close(struct feed_reader *r);
  * connections fail or errors are temporary. Returns NULL on failure or for an error reply,
  * with the reason in link.error. The reply is valid until the next call on the reader. */
 const struct resp_value *feed_reader_query(struct feed_reader *r, int n, const char *const *args);
+/* Returns the array of entries in a reply to XREAD of one stream, or NULL if the reply is NULL or has another form. Each entry is a pair of an id and a map. */
+const struct resp_value *feed_reply_entries(const struct resp_value *reply);
 /* Sends a command whose failure does not matter, without waiting for the reply. The command is
  * executed before any later query. A permanent error reply sets r->notify_error in a later call. */
 void feed_reader_notify(struct feed_reader *r, int n, const char *const *args);

@@ -2,22 +2,16 @@
 /* Reads feed entries and the catalog's keys. See source.h. */
 #include "mirror/feed/source.h"
 
-#include <stdio.h>
 #include <stdlib.h>
 
-#include "base/text.h"
 #include "data/effect.h"
 #include "mirror/feed/streams.h"
 
-const struct resp_value *source_find_first_entry(const struct resp_value *v)
+const struct resp_value *source_find_first_entry(const struct resp_value *reply)
 {
-    static const uint32_t path[] = {0, 1, 0}; /* The stream, its entries, the entry. */
+    const struct resp_value *list = feed_reply_entries(reply);
 
-    for (size_t i = 0; i < sizeof path / sizeof *path; i++) {
-        if (v->kind != VALUE_ARRAY || v->n <= path[i]) return NULL;
-        v = value_array_at(v, path[i]);
-    }
-    return v->kind == VALUE_ARRAY && v->n == 2 ? v : NULL;
+    return list != NULL && list->n > 0 ? list + 1 : NULL;
 }
 
 bool source_read_entry(struct feed_reader *r, struct bytes stream, struct bytes id,
@@ -33,14 +27,11 @@ bool source_read_entry(struct feed_reader *r, struct bytes stream, struct bytes 
     if (!has_reply) return false;
     resp_client_take_reply(&r->link.client, &out->reply);
     const struct resp_value *entry = source_find_first_entry(out->reply.reply);
-    if (entry == NULL) {
-        snprintf(r->link.error, sizeof r->link.error, "unexpected reply to XREAD");
-        return false;
-    }
+    if (entry == NULL) return link_fail(&r->link, "unexpected reply to XREAD");
     out->id = value_text(value_array_at(entry, 0));
     out->fields = value_array_at(entry, 1);
     out->effects = row_get_text(out->fields, "effects");
-    if (!parse_i64(row_get_text(out->fields, "commit"), &out->commit_ms)) out->commit_ms = 0;
+    out->commit_ms = row_parse_number(out->fields, "commit");
     return true;
 }
 
@@ -52,13 +43,11 @@ bool source_has_refused(const struct feed_reader *r)
 
 bool catalog_next(struct cursor *effects, const char *prefix, struct catalog_item *out)
 {
-    const size_t skip = strlen(prefix);
     struct effect e;
 
     while (effect_decode(effects, &e) == EFFECT_OK) {
-        if (!bytes_start_with(e.key, prefix)) continue;
-        *out = (struct catalog_item){
-            {e.key.at + skip, e.key.len - skip}, e.value, e.kind == EFFECT_DELETE};
+        if (!bytes_skip_prefix(&e.key, prefix)) continue;
+        *out = (struct catalog_item){e.key, e.value, e.kind == EFFECT_DELETE};
         return true;
     }
     return false;

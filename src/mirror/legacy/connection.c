@@ -22,17 +22,6 @@ enum mirror_result mirror_set_error(struct mirror *m, enum mirror_result result,
     return result;
 }
 
-void mirror_print_status(const struct mirror *m, const char *format, ...)
-{
-    char text[LINK_ERROR_MAX];
-    va_list args;
-
-    va_start(args, format);
-    vsnprintf(text, sizeof text, format, args);
-    va_end(args);
-    mirror_print(m->keyspace, "%s", text);
-}
-
 enum mirror_result mirror_open(struct mirror *m, const struct mirror_options *options,
                                const char *keyspace)
 {
@@ -48,7 +37,7 @@ enum mirror_result mirror_open(struct mirror *m, const struct mirror_options *op
                                 m->source.link.is_denied ? m->source.link.error
                                                          : m->source.link.client.error);
     /* A user who may not run CLUSTER NODES can still write through one server. */
-    if (!link_open(&m->target, &options->to, CALL_TIMEOUT_MS) && !m->target.is_open)
+    if (!link_open_at_least_one(&m->target, &options->to, CALL_TIMEOUT_MS))
         return mirror_set_error(m, MIRROR_FAILED, "target: %s",
                                 m->target.is_denied ? m->target.error : m->target.client.error);
     m->target.timeout_ms = CONNECT_TIMEOUT_MS;
@@ -65,13 +54,9 @@ void mirror_close(struct mirror *m)
 }
 
 enum mirror_result mirror_call(struct mirror *m, struct cluster_link *l, struct owned_reply *out,
-                               const char *const *args)
+                               int n, const char *const *args)
 {
     const char *side = l == &m->target ? "target" : "source";
-    int n = 0;
-
-    while (args[n] != NULL)
-        n++;
     if (out != NULL) owned_reply_free(out);
     if (!l->is_open && !link_reconnect(l))
         return mirror_set_error(m, l->is_denied ? MIRROR_FAILED : MIRROR_RETRY, "%s: %s", side,
@@ -85,6 +70,6 @@ enum mirror_result mirror_call(struct mirror *m, struct cluster_link *l, struct 
             m, is_transient_or_full_error(reply) ? MIRROR_RETRY : MIRROR_FAILED, "%s: %s %s: %.*s",
             side, args[0], args[1], BYTES_ARGS(reply->text));
     if (reply != NULL && out != NULL) resp_client_take_reply(&l->client, out);
-    if (result == MIRROR_RETRY) mirror_avoid_server(l);
+    if (result == MIRROR_RETRY) link_avoid_server(l);
     return result;
 }

@@ -51,8 +51,8 @@ static enum mirror_result handle_source_failure(struct mirror *m, const struct f
      * it. */
     if (is_gap &&
         (m->options->may_resnapshot || mirror_cursor_is_partial(bytes_of_str(w->stored_cursor)))) {
-        mirror_print_status(m, "starting a new snapshot, because shard %u replied %s",
-                            e->stream->shard, e->error);
+        mirror_print(m->keyspace, "starting a new snapshot, because shard %u replied %s",
+                     e->stream->shard, e->error);
         return start_new_snapshot(m, e->stream);
     }
     return mirror_set_error(m, MIRROR_FAILED, "source: shard %u: %s%s", e->stream->shard, e->error,
@@ -125,7 +125,7 @@ static void report_snapshot_progress(struct mirror_follower *f, bool is_first)
     for (uint32_t i = 0; i < f->n_writers && is_complete; i++)
         is_complete = !mirror_cursor_is_partial(bytes_of_str(f->writers[i].stored_cursor));
     if (is_first || is_complete != f->are_snapshots_done)
-        mirror_print_status(f->m, is_complete ? "following the source" : "copying a snapshot");
+        mirror_print(f->m->keyspace, is_complete ? "following the source" : "copying a snapshot");
     f->are_snapshots_done = is_complete;
 }
 

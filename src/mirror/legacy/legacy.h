@@ -55,14 +55,12 @@ void mirror_close(struct mirror *m);
 PRINTF_LIKE(3, 4)
 enum mirror_result mirror_set_error(struct mirror *m, enum mirror_result result, const char *format,
                                     ...);
-/* Prints a line about the keyspace to stdout. */
-PRINTF_LIKE(2, 3) void mirror_print_status(const struct mirror *m, const char *format, ...);
 
 /* Sends a command on the source's or the target's link. The arguments end with NULL. If `out` is
  * not NULL, the reply replaces *out. After a failure, that reply is an error or NULL. */
 enum mirror_result mirror_call(struct mirror *m, struct cluster_link *l, struct owned_reply *out,
-                               const char *const *args);
-#define MIRROR_CALL(m, l, out, ...) mirror_call(m, l, out, (const char *const[]){__VA_ARGS__, NULL})
+                               int n, const char *const *args);
+#define MIRROR_CALL(m, l, out, ...) mirror_call(m, l, out, COMMAND_WORDS(__VA_ARGS__))
 
 /* ---- cursor.c ---- */
 

@@ -41,7 +41,7 @@ static void *keyspace_thread_main(void *arg)
     }
     if (result == MIRROR_FAILED) print_problem("%s: stopped: %s", m->keyspace, m->error);
     if (result == MIRROR_PROMOTED && !m->options->is_switchover)
-        mirror_print_status(m, "stopped, because the target has been promoted");
+        mirror_print(m->keyspace, "stopped, because the target has been promoted");
     m->result = (int)result;
     return NULL;
 }

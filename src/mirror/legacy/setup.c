@@ -8,6 +8,7 @@
 #include <stdio.h>
 
 #include "base/hash.h"
+#include "base/text.h"
 #include "libclient/report.h"
 #include "libclient/tool_admission.h"
 #include "meta/option.h"
@@ -79,8 +80,8 @@ static enum mirror_result create_target(struct mirror *m, const struct resp_valu
         args[n++] = policy_options[i].info_name;
         args[n++] = values[i];
     }
-    enum mirror_result result = mirror_call(m, &m->target, NULL, args);
-    if (result == MIRROR_OK) mirror_print_status(m, "created the target keyspace");
+    enum mirror_result result = mirror_call(m, &m->target, NULL, n, args);
+    if (result == MIRROR_OK) mirror_print(m->keyspace, "created the target keyspace");
     if (result == MIRROR_RETRY) return result;
     /* Another process may have created the keyspace. */
     char error[sizeof m->error];
@@ -220,9 +221,7 @@ static enum mirror_result store_cursor(struct mirror *m, uint32_t i, uint32_t n,
 
     mirror_cursor_name(name, bytes_of_str(m->keyspace), n, i * SLOTS / n, (i + 1) * SLOTS / n - 1);
     enum mirror_result result = MIRROR_CALL(m, &m->target, &reply, "MIRROR", "POSITION", name);
-    const struct bytes stored = value_text(reply.reply);
-    snprintf(old, sizeof old, "%.*s", (int)stored.len,
-             stored.len > 0 ? (const char *)stored.at : "");
+    copy_to_str(old, sizeof old, value_text(reply.reply));
     if (result == MIRROR_OK && !should_keep_stored_cursor(old, cursor, rule))
         result = n == m->target_shards.reply->n
                      ? MIRROR_CALL(m, &m->target, &reply, "MIRROR", "APPLY", name, old, cursor, "")
@@ -240,7 +239,7 @@ static enum mirror_result reshard_target(struct mirror *m, uint32_t n)
     if (n == m->target_shards.reply->n) return MIRROR_OK;
     snprintf(number, sizeof number, "%u", n);
     const enum mirror_result result = set_target_option(m, "SHARDS", number);
-    if (result == MIRROR_OK) mirror_print_status(m, "resharded the target to SHARDS %u", n);
+    if (result == MIRROR_OK) mirror_print(m->keyspace, "resharded the target to SHARDS %u", n);
     return result;
 }
 

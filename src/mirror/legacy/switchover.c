@@ -59,15 +59,14 @@ static enum mirror_result fetch_goal_cursors(struct legacy_switch *w, const char
  * name other streams than the target's cursors. */
 static bool has_reached_goal(struct legacy_switch *w, const struct resp_value *shards)
 {
-    struct bytes rest = buf_bytes(&w->goal_cursors);
+    struct bytes rest = buf_bytes(&w->goal_cursors), line;
     const struct resp_value *row = shards + 1;
     struct mirror_cursor have, want;
     bool has_reached = true;
 
     for (uint32_t i = 0; i < shards->n || rest.len > 0; i++, row += row->span) {
-        const uint8_t *end = rest.len > 0 ? memchr(rest.at, '\n', rest.len) : NULL;
-        const struct bytes line = {rest.at, end != NULL ? (size_t)(end - rest.at) : 0};
-        if (i == shards->n || !mirror_cursor_parse(line, &want) ||
+        if (i == shards->n || !bytes_pop_until(&rest, '\n', &line) ||
+            !mirror_cursor_parse(line, &want) ||
             !mirror_cursor_parse(row_get_text(row, "cursor"), &have) ||
             !bytes_equal(have.stream, want.stream)) {
             w->goal_cursors.len = 0;
@@ -75,7 +74,6 @@ static bool has_reached_goal(struct legacy_switch *w, const struct resp_value *s
         }
         has_reached &= !mirror_cursor_is_partial(row_get_text(row, "cursor")) &&
                        feed_id_compare(have.id, want.id) >= 0;
-        rest = (struct bytes){rest.at + line.len + 1, rest.len - line.len - 1};
     }
     return has_reached;
 }
@@ -89,9 +87,7 @@ static enum mirror_result check_caught_up(struct legacy_switch *w, const char *k
         return target_set_error(t, MIRROR_FAILED, "the mirror has stopped");
     enum mirror_result result = w->goal_cursors.len > 0 ? MIRROR_OK
                                                         : fetch_goal_cursors(w, keyspace, is_final);
-    if (result == MIRROR_OK)
-        result = target_call(t, -1,
-                             WORDS(BYTES_OF("MIRROR"), BYTES_OF("STATUS"), bytes_of_str(keyspace)));
+    if (result == MIRROR_OK) result = TARGET_CALL(t, -1, "MIRROR", "STATUS", keyspace);
     if (result != MIRROR_OK) return result;
     if (!has_reached_goal(w, t->reply))
         return target_set_error(t, MIRROR_RETRY, "the target has not caught up");
@@ -114,9 +110,7 @@ static enum mirror_result run_keyspace_step(struct legacy_switch *w, enum switch
     case STEP_FREEZE: return mirror_switch_freeze(&w->base, name, w->was_read_only[i]);
     case STEP_DRAIN: return check_caught_up(w, name, true);
     case STEP_PROMOTE:
-        return target_call(&w->base.target, -1,
-                           WORDS(BYTES_OF("KEYSPACE"), BYTES_OF("ALTER"), bytes_of_str(name),
-                                 BYTES_OF("MIRROR"), BYTES_OF("no")));
+        return TARGET_CALL(&w->base.target, -1, "KEYSPACE", "ALTER", name, "MIRROR", "no");
     }
     return MIRROR_OK;
 }

@@ -162,7 +162,7 @@ static enum mirror_result schedule_reconnect(struct mirror_writer *w, struct byt
     if (w->n_failures == 1)
         print_problem("%s: target: %.*s; retrying", w->m->keyspace, BYTES_ARGS(why));
     disconnect_writer(w);
-    if (w->m->target.current == w->server_index) mirror_avoid_server(&w->m->target);
+    if (w->m->target.current == w->server_index) link_avoid_server(&w->m->target);
     w->due_ms = clock_ms() + (pause_ms < RETRY_MAX_MS ? pause_ms : RETRY_MAX_MS);
     return MIRROR_OK;
 }
@@ -211,8 +211,8 @@ static enum mirror_result handle_stored_cursor(struct mirror_writer *w, struct b
         acknowledge_first_batch(w);
     if (!bytes_equal_str(text, w->stored_cursor)) {
         if (!w->is_standing_by)
-            mirror_print_status(w->m, "another process is copying shard %u; standing by",
-                                w->stream->shard);
+            mirror_print(w->m->keyspace, "another process is copying shard %u; standing by",
+                         w->stream->shard);
         drop_all_batches(w);
         copy_to_str(w->stored_cursor, sizeof w->stored_cursor, text);
         w->is_standing_by = true;

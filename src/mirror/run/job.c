@@ -67,7 +67,6 @@ static enum mirror_result await_handback(const struct mirror_options *options, c
                                   "standby", "0",      problem};
     enum mirror_result result = MIRROR_OK;
     uint64_t report_due_ms = 0;
-    bool has_changed = false;
 
     while (result == MIRROR_OK && home->is_mirror && is_promoted(home)) {
         if (clock_ms() >= report_due_ms) {
@@ -78,7 +77,7 @@ static enum mirror_result await_handback(const struct mirror_options *options, c
         }
         sleep_ms(HANDBACK_POLL_MS);
         result = target_refresh(t, home);
-        if (result == MIRROR_OK) result = target_reload_record(t, home, &has_changed);
+        if (result == MIRROR_OK) result = target_reload_record(t, home);
     }
     return result;
 }

@@ -22,7 +22,7 @@ static bool open_and_probe(struct cluster_link *l, const struct cli_target *addr
                     : NULL;
         if (reply != NULL && !is_transient_error(reply)) break;
         if (!has_warned) print_problem("%s: the cluster is not ready; retrying", side);
-        mirror_avoid_server(l);
+        link_avoid_server(l);
         sleep_ms(PROBE_PAUSE_MS);
     }
     if (ok && (has_error_code(reply, "NOPERM") || has_error_code(reply, "NOAUTH"))) {

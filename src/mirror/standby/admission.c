@@ -58,10 +58,8 @@ static enum mirror_result fail_as_promoted(struct session *s, const struct targe
 static enum mirror_result set_read_only(struct target *t, struct target_keyspace *k,
                                         const char *value)
 {
-    const enum mirror_result result = target_call(t, -1,
-                                                  WORDS(BYTES_OF("KEYSPACE"), BYTES_OF("ALTER"),
-                                                        bytes_of_str(k->name), BYTES_OF("MIRROR"),
-                                                        bytes_of_str(value)));
+    const enum mirror_result result = TARGET_CALL(t, -1, "KEYSPACE", "ALTER", k->name, "MIRROR",
+                                                  value);
 
     return result == MIRROR_OK ? target_refresh(t, k) : result;
 }

@@ -21,8 +21,8 @@ static void follow_shards(struct session *s, struct followed_keyspace *k, const 
     struct target_keyspace *copy;
 
     if (options_shards(old) == options_shards(policy) || !options_have_leader(policy)) return;
-    enum mirror_result result = target_get(&s->target, bytes_of_str(k->name), &copy);
-    if (result == MIRROR_OK) result = target_refresh(&s->target, copy);
+    const enum mirror_result result = target_get_fresh(&s->target, bytes_of_str(k->name), &copy);
+
     if (result != MIRROR_OK)
         (void)session_fail(s, NULL, result, "%s", s->target.error);
     else if (k->wanted_shards != 0 || k->gets_source_shards ||
@@ -187,11 +187,8 @@ static void plan_functions(struct session *s, struct bytes effects)
 /* Reads the next name of the given kind from a list of carried objects. */
 static bool next_carried(struct cursor *in, const char *kind, struct bytes *name)
 {
-    while (get_blob(in, name)) {
-        if (!bytes_start_with(*name, kind)) continue;
-        *name = (struct bytes){name->at + strlen(kind), name->len - strlen(kind)};
-        return true;
-    }
+    while (get_blob(in, name))
+        if (bytes_skip_prefix(name, kind)) return true;
     return false;
 }
 
@@ -205,7 +202,8 @@ static struct buf copy_carried(struct session *s)
 
 /* ---- users ---- */
 
-struct bytes standby_target_user(const struct mirror_options *options)
+/* Returns the user as which this process logs in to the target, or an empty name for a job. */
+static struct bytes standby_target_user(const struct mirror_options *options)
 {
     const struct cli_credentials *login = options->to.credentials;
 
@@ -213,23 +211,13 @@ struct bytes standby_target_user(const struct mirror_options *options)
     return login != NULL && login->user != NULL ? bytes_of_str(login->user) : META_USER_DEFAULT;
 }
 
-bool dump_find_user(struct bytes users, struct bytes name, struct bytes *encoded)
-{
-    struct meta_user user;
-
-    for (struct cursor in = meta_users_cursor(users); meta_users_next(&in, &user);) {
-        *encoded = user.encoded;
-        if (bytes_equal(user.name, name)) return true;
-    }
-    return false;
-}
-
 static void warn_if_login_differs(struct session *s, const struct meta_user *user)
 {
-    struct bytes own;
+    struct meta_user own;
 
-    if (target_call(&s->target, -1, WORDS(BYTES_OF("ACL"), BYTES_OF("DUMP"))) == MIRROR_OK &&
-        dump_find_user(s->target.reply->text, user->name, &own) && bytes_equal(own, user->encoded))
+    if (TARGET_CALL(&s->target, -1, "ACL", "DUMP") == MIRROR_OK &&
+        meta_users_find(s->target.reply->text, user->name, &own) &&
+        bytes_equal(own.encoded, user->encoded))
         return;
     print_warning("the user '%.*s' differs from the source's and is not mirrored, because "
                   "this process logs in to the target with it; use a separate --to-user",
@@ -239,10 +227,10 @@ static void warn_if_login_differs(struct session *s, const struct meta_user *use
 static void plan_user_deletions(struct session *s, struct bytes users)
 {
     struct buf old = copy_carried(s);
-    struct bytes name, encoded;
+    struct bytes name;
 
     for (struct cursor in = cursor_of(buf_bytes(&old)); next_carried(&in, CARRIED_USER, &name);) {
-        if (dump_find_user(users, name, &encoded)) continue;
+        if (meta_users_find(users, name, &(struct meta_user){0})) continue;
         carried_set(&s->carried, CARRIED_USER, name, false);
         if (!bytes_equal(name, standby_target_user(s->standby->options)) &&
             !bytes_equal(name, META_USER_DEFAULT))
@@ -254,12 +242,11 @@ static void plan_user_deletions(struct session *s, struct bytes users)
 /* The operator may expect --replace to delete the users that only the target has. */
 static void warn_of_own_users(struct session *s, struct bytes users)
 {
-    struct meta_user user;
-    struct bytes encoded;
+    struct meta_user user, same;
 
-    if (target_call(&s->target, -1, WORDS(BYTES_OF("ACL"), BYTES_OF("DUMP"))) != MIRROR_OK) return;
+    if (TARGET_CALL(&s->target, -1, "ACL", "DUMP") != MIRROR_OK) return;
     for (struct cursor in = meta_users_cursor(s->target.reply->text); meta_users_next(&in, &user);)
-        if (!dump_find_user(users, user.name, &encoded) &&
+        if (!meta_users_find(users, user.name, &same) &&
             !carried_contains(buf_bytes(&s->carried), CARRIED_USER, user.name) &&
             !bytes_equal(user.name, standby_target_user(s->standby->options)) &&
             !bytes_equal(user.name, META_USER_DEFAULT))

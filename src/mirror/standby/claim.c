@@ -38,8 +38,7 @@ static enum mirror_result claim_keyspace(struct journal *j, struct target_keyspa
     enum mirror_result result = confirm_ownership(j, k);
 
     if (result != MIRROR_OK) return result;
-    result = target_call(t, -1,
-                         WORDS(BYTES_OF("MIRROR"), BYTES_OF("CLAIM"), bytes_of_str(k->name)));
+    result = TARGET_CALL(t, -1, "MIRROR", "CLAIM", k->name);
     if (result == MIRROR_FAILED && mirror_has_target_changed(&t->refusal))
         return target_refresh(t, k);
     if (result != MIRROR_OK) return result;

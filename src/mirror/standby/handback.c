@@ -28,26 +28,16 @@ static bool has_valid_positions(const struct target *t)
 /* Clears the evidence of the earlier writes, so that later writes can be recognized. */
 static enum mirror_result store_stamp(struct target *t, const struct target_keyspace *home)
 {
-    char name[MIRROR_RECORD_NAME_MAX];
-    const uint8_t database = target_record_name(t, home, name);
     struct mirror_record record = home->record;
-    struct buf value = buf_new(&t->mem);
     enum mirror_result result = MIRROR_OK;
     const struct target_keyspace *k;
 
     for (uint64_t at = 0; result == MIRROR_OK && (k = target_next(t, &at)) != NULL;)
-        if (k->was_written)
-            result = target_call(
-                t, -1, WORDS(BYTES_OF("MIRROR"), BYTES_OF("RESET"), bytes_of_str(k->name)));
+        if (k->was_written) result = TARGET_CALL(t, -1, "MIRROR", "RESET", k->name);
     record.stamp = HANDBACK_STAMP;
-    mirror_record_encode(&value, &record);
-    if (result == MIRROR_OK)
-        result = target_call(t, database,
-                             WORDS(BYTES_OF("MIRROR"), BYTES_OF("STORE"), bytes_of_str(name),
-                                   buf_bytes(&value),
-                                   (struct bytes){home->stored.at, RECORD_VERSION_BYTES}));
-    buf_free(&value);
-    return result;
+    if (result != MIRROR_OK) return result;
+    return target_store_record(t, home, &record,
+                               (struct bytes){home->stored.at, RECORD_VERSION_BYTES});
 }
 
 void handback_record(const struct cli_target *source, const char *cluster)

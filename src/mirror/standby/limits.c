@@ -44,8 +44,7 @@ static enum mirror_result admit_move(struct target *t, struct move move)
  * run SERVER LIST must set REGIONS on the target instead. */
 static enum mirror_result use_regions_of_servers(struct target *t, struct policy *to)
 {
-    const enum mirror_result result = target_call(t, -1,
-                                                  WORDS(BYTES_OF("SERVER"), BYTES_OF("LIST")));
+    const enum mirror_result result = TARGET_CALL(t, -1, "SERVER", "LIST");
 
     for (uint32_t i = 0; result == MIRROR_OK && i < t->reply->n; i++) {
         const struct bytes region = row_get_text(value_array_at(t->reply, i), "region");
@@ -136,10 +135,8 @@ enum mirror_result limits_add_to_disks(struct session *s, const struct target_ke
     const uint64_t source_bytes = fetch_source_disk_bytes(s, k->name);
 
     if (source_bytes == 0) return MIRROR_OK;
-    const enum mirror_result result = target_call(
-        t, -1,
-        WORDS(BYTES_OF("KEYSPACE"), BYTES_OF("INFO"), bytes_of_str(k->exists ? k->name : "default"),
-              BYTES_OF("DISK")));
+    const enum mirror_result result = TARGET_CALL(t, -1, "KEYSPACE", "INFO",
+                                                  k->exists ? k->name : "default", "DISK");
     for (uint32_t i = 0; result == MIRROR_OK && i < t->reply->n; i++) {
         const struct resp_value *row = value_array_at(t->reply, i);
         struct target_disk *d = find_or_add_disk(disks, row_get_text(row, "name"));
@@ -208,11 +205,6 @@ static struct policy last_source_policy(struct target *t, const struct target_ke
     return p;
 }
 
-static bool has_mirror_with_shared_limit(struct target *t, const struct arg_list *names)
-{
-    return measure_shared_limit(t, names).limit_bytes > 0;
-}
-
 static enum mirror_result check_sizes(struct target *t, const struct arg_list *names,
                                       bool is_running)
 {
@@ -250,8 +242,8 @@ void limits_warn_about_sizes(struct session *s)
 
 enum mirror_result limits_admit_promotion(struct target *t, const struct arg_list *names)
 {
-    enum mirror_result result = has_mirror_with_shared_limit(t, names) ? target_get_all(t)
-                                                                       : MIRROR_OK;
+    const bool shares_limit = measure_shared_limit(t, names).limit_bytes > 0;
+    enum mirror_result result = shares_limit ? target_get_all(t) : MIRROR_OK;
 
     if (result != MIRROR_OK) return result;
     result = check_sizes(t, names, false);

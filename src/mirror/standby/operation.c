@@ -24,9 +24,8 @@ static enum mirror_result warn_if_refused(struct target *t, enum mirror_result r
 static enum mirror_result refresh_all(struct target *t)
 {
     struct target_keyspace *k;
-    enum mirror_result result = target_get(t, BYTES_OF("default"), &k);
+    enum mirror_result result = target_get_fresh(t, BYTES_OF("default"), &k);
 
-    if (result == MIRROR_OK) result = target_refresh(t, k);
     for (uint64_t at = 0; result == MIRROR_OK && (k = target_next(t, &at)) != NULL;)
         result = target_refresh(t, k);
     return result;
@@ -97,9 +96,8 @@ enum mirror_result operation_create(struct target *t, const struct operation *op
     const bool adopts = (op->flags & OP_ADOPTS) != 0;
     struct target_keyspace *k;
     char error[sizeof t->error];
-    enum mirror_result result = target_get(t, op->keyspace, &k);
+    enum mirror_result result = target_get_fresh(t, op->keyspace, &k);
 
-    if (result == MIRROR_OK) result = target_refresh(t, k);
     if (result != MIRROR_OK) return result;
     if (k->exists && k->is_mirror && k->has_keys && !adopts)
         return target_set_error(t, MIRROR_FAILED,
@@ -141,12 +139,8 @@ static enum mirror_result drop_keyspace(struct target *t, struct target_keyspace
     const uint8_t database = target_record_name(t, k, name);
     enum mirror_result result = MIRROR_OK;
 
-    if (!k->has_leader)
-        result = target_call(t, database,
-                             WORDS(BYTES_OF("MIRROR"), BYTES_OF("STORE"), bytes_of_str(name), {0}));
-    if (result == MIRROR_OK)
-        result = target_call(t, -1,
-                             WORDS(BYTES_OF("KEYSPACE"), BYTES_OF("DROP"), bytes_of_str(k->name)));
+    if (!k->has_leader) result = TARGET_CALL(t, database, "MIRROR", "STORE", name, "");
+    if (result == MIRROR_OK) result = TARGET_CALL(t, -1, "KEYSPACE", "DROP", k->name);
     if (result != MIRROR_OK && !has_error_code(&t->refusal, "NOKEYSPACE")) return result;
     mirror_print(k->name, "dropped the target keyspace");
     return target_refresh(t, k);
@@ -160,11 +154,8 @@ static enum mirror_result move_to_database(struct target *t, struct target_keysp
     snprintf(from, sizeof from, "%u", k->database);
     snprintf(to, sizeof to, "%u", database);
     const enum mirror_result result = warn_if_refused(
-        t,
-        target_call(t, -1,
-                    WORDS(BYTES_OF("MIRROR"), BYTES_OF("SWAPDB"), bytes_of_str(from),
-                          bytes_of_str(to), bytes_of_str(k->name))),
-        "the database of keyspace ", k->name);
+        t, TARGET_CALL(t, -1, "MIRROR", "SWAPDB", from, to, k->name), "the database of keyspace ",
+        k->name);
     return result == MIRROR_OK ? refresh_all(t) : result;
 }
 
@@ -263,9 +254,9 @@ enum mirror_result operation_apply_alone(struct journal *j, struct target_keyspa
 static bool is_own_key(const struct target *t, const struct target_keyspace *k, struct bytes key)
 {
     const struct bytes prefix = manifest_key_prefix(key);
-    const struct target_keyspace *other = hmap_find(&t->keyspaces, hash64(prefix));
+    const struct target_keyspace *other = target_find(t, prefix);
 
-    return strcmp(k->name, "default") != 0 || other == NULL || !other->exists ||
+    return strcmp(k->name, "default") != 0 || other == NULL ||
            !options_have_prefix(prefix, (const char *)other->policy.at);
 }
 
@@ -302,9 +293,7 @@ static enum mirror_result delete_matching_keys(struct journal *j, const struct t
     enum mirror_result result;
 
     do {
-        result = target_call(t, k->database,
-                             WORDS(BYTES_OF("SCAN"), bytes_of_str(cursor), BYTES_OF("MATCH"),
-                                   bytes_of_str(pattern), BYTES_OF("COUNT"), BYTES_OF("1000")));
+        result = TARGET_CALL(t, k->database, "SCAN", cursor, "MATCH", pattern, "COUNT", "1000");
         if (result != MIRROR_OK) return result;
         if (t->reply->kind != VALUE_ARRAY || t->reply->n != 2 || t->reply[2].kind != VALUE_ARRAY)
             return target_set_error(t, MIRROR_FAILED, "target: unexpected reply to SCAN");
@@ -358,8 +347,7 @@ enum mirror_result operation_execute(struct journal *j, const struct operation *
     if (result != MIRROR_OK) return result;
     if (op->kind == OP_COMMAND) return run_command(t, op);
     if (op->kind == OP_CREATE) return create_in_journal(j, op);
-    result = target_get(t, op->keyspace, &k);
-    if (result == MIRROR_OK) result = target_refresh(t, k);
+    result = target_get_fresh(t, op->keyspace, &k);
     if (result != MIRROR_OK || !k->is_mirror) return result;
     if (op->kind == OP_DROP && (op->flags & OP_REPLACES) != 0) result = replacement_store(j, k, op);
     if (op->kind == OP_DROP) return result == MIRROR_OK ? drop_keyspace(t, k) : result;

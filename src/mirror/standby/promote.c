@@ -43,15 +43,6 @@ static struct target_keyspace *next_mirror(const struct promotion *p, uint64_t *
     return k;
 }
 
-static uint32_t count_mirrors(const struct promotion *p)
-{
-    uint32_t n = 0;
-
-    for (uint64_t at = 0; next_mirror(p, &at) != NULL;)
-        n++;
-    return n;
-}
-
 /* ---- journals ---- */
 
 /* Finishes the journal that is changing `k`, unless its process is still advancing it. The cached
@@ -93,7 +84,6 @@ static enum mirror_result wait_for_replacement(struct promotion *p, const struct
 {
     struct target_keyspace *k;
     struct journal j = {0};
-    bool has_changed = false;
     enum mirror_result result = target_get(p->t, bytes_of_str(r->keyspace), &k);
 
     while (result == MIRROR_OK && k->record.state == RECORD_NONE) {
@@ -103,7 +93,7 @@ static enum mirror_result wait_for_replacement(struct promotion *p, const struct
         const bool is_committed = result == MIRROR_OK && j.head.state == RECORD_IN_JOURNAL;
         if (is_committed) result = finish_abandoned_journal(p, k, bytes_of_str(r->journal));
         if (result == MIRROR_OK) result = target_refresh(p->t, k);
-        if (result == MIRROR_OK && k->exists) result = target_reload_record(p->t, k, &has_changed);
+        if (result == MIRROR_OK && k->exists) result = target_reload_record(p->t, k);
         if (!is_committed) break;
         sleep_ms(FENCE_PAUSE_MS);
     }
@@ -130,7 +120,6 @@ static enum mirror_result reload_keyspaces(struct promotion *p)
 {
     struct target *t = p->t;
     struct target_keyspace *k;
-    bool has_changed = false;
     enum mirror_result result = MIRROR_OK;
 
     t->deadline_ms = clock_ms() + COMMAND_TIMEOUT_MS;
@@ -142,7 +131,7 @@ static enum mirror_result reload_keyspaces(struct promotion *p)
     for (int i = 0; result == MIRROR_OK && i < p->names->n; i++)
         result = target_get(t, bytes_of_str(p->names->items[i]), &k);
     for (uint64_t at = 0; result == MIRROR_OK && (k = next_mirror(p, &at)) != NULL;)
-        result = target_reload_record(t, k, &has_changed);
+        result = target_reload_record(t, k);
     if (result == MIRROR_OK) result = wait_for_replacements(p);
     for (int i = 0; result == MIRROR_OK && i < p->names->n; i++) {
         result = target_get(t, bytes_of_str(p->names->items[i]), &k);
@@ -159,9 +148,8 @@ static enum mirror_result cancel_reshardings(struct promotion *p)
     struct target_keyspace *k;
 
     for (uint64_t at = 0; (k = next_mirror(p, &at)) != NULL;)
-        if (k->is_resharding && target_call(p->t, -1,
-                                            WORDS(BYTES_OF("KEYSPACE"), BYTES_OF("CANCEL"),
-                                                  bytes_of_str(k->name))) == MIRROR_RETRY)
+        if (k->is_resharding &&
+            TARGET_CALL(p->t, -1, "KEYSPACE", "CANCEL", k->name) == MIRROR_RETRY)
             return MIRROR_RETRY;
     return MIRROR_OK;
 }
@@ -292,7 +280,7 @@ static void print_promotion(struct promotion *p, const struct target_keyspace *k
     const struct keyspace_state cut = find_latest_cut(p, k);
     const bool is_known = cut.completeness.time_ms != 0, is_multi = !k->has_leader && !k->is_paxos;
     const int64_t time_ms = is_known ? cut.completeness.time_ms : cut.cut_ms;
-    char time[UTC_TEXT_SIZE], text[EXCEPTION_TEXT_SIZE];
+    char time[TIMESTAMP_TEXT_MAX], text[EXCEPTION_TEXT_SIZE];
     const char *exception = is_multi ? describe_exception_suffix(&cut.completeness, text) : "";
 
     if (!is_known && !k->has_leader)
@@ -302,18 +290,18 @@ static void print_promotion(struct promotion *p, const struct target_keyspace *k
         mirror_print(k->name, "promoted");
     else
         mirror_print(k->name, "promoted with the source's writes before %s%s",
-                     format_utc(time_ms, time), exception);
+                     timestamp_format(time_ms, time), exception);
 }
 
 /* An operator who repeats the lost writes must know which of them the target may have. */
 static void print_later_writes(const struct promotion *p)
 {
-    char time[UTC_TEXT_SIZE];
+    char time[TIMESTAMP_TEXT_MAX];
 
     if (p->later_cut_ms != 0)
         printf("later writes up to %s are complete in MODE raft and primary, and may be missing in "
                "MODE multi and paxos\n",
-               format_utc(p->later_cut_ms, time));
+               timestamp_format(p->later_cut_ms, time));
 }
 
 /* A KEYSPACE ALTER on a connection of its own. */
@@ -347,10 +335,7 @@ static enum mirror_result end_alter(struct target *t, struct pending_alter *a)
     if (a->is_sent) resp_client_close(&a->client);
     t->deadline_ms = clock_ms() + COMMAND_TIMEOUT_MS;
     return ok ? MIRROR_OK
-              : target_call(t, -1,
-                            WORDS(BYTES_OF("KEYSPACE"), BYTES_OF("ALTER"),
-                                  bytes_of_str(a->keyspace->name), BYTES_OF("MIRROR"),
-                                  BYTES_OF("no")));
+              : TARGET_CALL(t, -1, "KEYSPACE", "ALTER", a->keyspace->name, "MIRROR", "no");
 }
 
 /* Each command waits for several rounds of reports, so the commands run concurrently. One keyspace
@@ -399,7 +384,7 @@ enum mirror_result promote_keyspaces(struct target *t, const struct arg_list *na
     enum mirror_result result = IS_MUTANT(tool_mutant, promotion_unfenced) ? reload_keyspaces(&p)
                                                                            : fence_mirrors(&p);
 
-    if (result == MIRROR_OK && prints && count_mirrors(&p) == 0)
+    if (result == MIRROR_OK && prints && next_mirror(&p, &(uint64_t){0}) == NULL)
         printf("nothing to promote: no keyspace has MIRROR yes\n");
     if (result == MIRROR_OK) result = cancel_reshardings(&p);
     if (result == MIRROR_OK) result = make_all_writable(&p, prints);

@@ -51,8 +51,9 @@ enum mirror_result session_follow_shards(struct session *s)
     if (!has_command_ended(s)) return MIRROR_OK;
     for (uint64_t at = 0; (k = session_next_keyspace(s, &at)) != NULL;) {
         if (k->wanted_shards == 0) continue;
-        enum mirror_result result = target_get(&s->target, bytes_of_str(k->name), &copy);
-        if (result == MIRROR_OK) result = target_refresh(&s->target, copy);
+        const enum mirror_result result = target_get_fresh(&s->target, bytes_of_str(k->name),
+                                                           &copy);
+
         /* A cluster runs one resharding at a time. */
         if (result != MIRROR_OK || copy->is_resharding || !copy->is_mirror) return result;
         if (copy->n_shards != k->wanted_shards) {

@@ -3,8 +3,6 @@
  * --accept-source`. See rewind.h. */
 #include "mirror/standby/rewind.h"
 
-#include <stdio.h>
-
 #include "host/os/entropy.h"
 #include "libclient/report.h"
 #include "mirror/feed/history.h"
@@ -24,9 +22,7 @@ int rewind_get_flags(const struct target_keyspace *k)
 static enum mirror_result store_flag(struct target *t, const struct target_keyspace *k,
                                      uint8_t flag)
 {
-    char name[MIRROR_RECORD_NAME_MAX];
-    const uint8_t database = target_record_name(t, k, name);
-    struct buf body = buf_new(&t->mem), value = buf_new(&t->mem);
+    struct buf body = buf_new(&t->mem);
     struct mirror_record record = k->record;
     struct keyspace_state state;
 
@@ -36,13 +32,9 @@ static enum mirror_result store_flag(struct target *t, const struct target_keysp
     buf_put(&body, state.streams.at, cursor_remaining(&state.streams));
     record.body = buf_bytes(&body);
     record.stamp ^= (uint32_t)entropy_u64() | 1;
-    mirror_record_encode(&value, &record);
-    const enum mirror_result result = target_call(
-        t, database,
-        WORDS(BYTES_OF("MIRROR"), BYTES_OF("STORE"), bytes_of_str(name), buf_bytes(&value),
-              (struct bytes){k->stored.at, RECORD_VERSION_BYTES}));
+    const enum mirror_result result = target_store_record(
+        t, k, &record, (struct bytes){k->stored.at, RECORD_VERSION_BYTES});
     buf_free(&body);
-    buf_free(&value);
     return result;
 }
 
@@ -50,7 +42,6 @@ static enum mirror_result store_flag(struct target *t, const struct target_keysp
 static enum mirror_result set_flag(struct target *t, struct target_keyspace *k, uint8_t flag)
 {
     enum mirror_result result = MIRROR_OK;
-    bool has_changed = false;
 
     while (result == MIRROR_OK) {
         const int flags = rewind_get_flags(k);
@@ -64,7 +55,7 @@ static enum mirror_result set_flag(struct target *t, struct target_keyspace *k, 
         else
             result = store_flag(t, k, flag);
         if (result == MIRROR_OK || mirror_has_target_changed(&t->refusal))
-            result = target_reload_record(t, k, &has_changed);
+            result = target_reload_record(t, k);
     }
     return result;
 }
@@ -115,15 +106,13 @@ int mirror_accept_source(const struct mirror_options *options)
 
 enum mirror_result rewind_fail(struct session *s, const char *keyspace, const char *reason)
 {
-    const struct endpoint *to = &s->standby->options->to.server;
-    const bool is_ipv6 = to->port != 0 && strchr(to->host, ':') != NULL;
-    char port[8] = "";
+    char address[CONFIG_ENDPOINT_TEXT_MAX];
 
-    if (to->port != 0) snprintf(port, sizeof port, ":%u", to->port);
+    endpoint_format(&s->standby->options->to.server, address);
     return session_fail(s, keyspace, MIRROR_FAILED,
-                        "%s; run `sennit mirror --to %s%s%s%s` with --promote to keep this copy, "
-                        "or with --accept-source to overwrite it",
-                        reason, is_ipv6 ? "[" : "", to->host, is_ipv6 ? "]" : "", port);
+                        "%s; run `sennit mirror --to %s` with --promote to keep this copy, or with "
+                        "--accept-source to overwrite it",
+                        reason, address);
 }
 
 /* Uses a connection of its own, because the session's cache may be in the middle of a plan. */

@@ -5,7 +5,6 @@
 #include <pthread.h>
 #include <stdarg.h>
 #include <stdio.h>
-#include <stdlib.h>
 #include <unistd.h>
 
 #include "base/hash.h"
@@ -186,15 +185,6 @@ static const char *label_failure(const struct session *s)
 
 /* ---- stopped keyspaces ---- */
 
-static const struct target_keyspace *find_cached_copy(const struct session *s, const char *name)
-{
-    const struct target_keyspace *k;
-
-    for (uint64_t at = 0; (k = target_next(&s->target, &at)) != NULL;)
-        if (strcmp(k->name, name) == 0) break;
-    return k;
-}
-
 static bool has_copy_to_continue(const struct session *s)
 {
     const struct target_keyspace *k;
@@ -211,8 +201,9 @@ static bool has_copy_to_continue(const struct session *s)
  * keyspaces that have a copy continue, which is not enough for a switchover or for --replace. */
 static bool can_follow_all_others(const struct session *s)
 {
-    const struct target_keyspace *home = find_cached_copy(s, "default");
-    const struct target_keyspace *failed = find_cached_copy(s, s->failed_keyspace);
+    const struct target_keyspace *home = target_find(&s->target, BYTES_OF("default"));
+    const struct target_keyspace *failed = target_find(&s->target,
+                                                       bytes_of_str(s->failed_keyspace));
 
     if (failed == NULL || failed->record.state == RECORD_NONE) return false;
     if (standby_leaves_out(s->standby, BYTES_OF("default")))

@@ -215,10 +215,6 @@ void catalog_plan_entry(struct session *s, const struct released_entry *e);
 void catalog_plan_functions_and_users(struct session *s, struct bytes effects);
 /* Plans the source's change of a keyspace's options from `old` to k->policy. */
 void catalog_plan_alter(struct session *s, struct followed_keyspace *k, const char *old);
-/* Returns the user as which the process logs in to the target. */
-struct bytes standby_target_user(const struct mirror_options *options);
-/* Finds the encoding of a user in a payload of ACL DUMP. */
-bool dump_find_user(struct bytes users, struct bytes name, struct bytes *encoded);
 
 /* ---- follow.c ---- */
 

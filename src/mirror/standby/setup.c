@@ -243,8 +243,13 @@ static enum mirror_result check_for_writes(struct setup *u, bool *has_changed)
 
     *has_changed = j->head.stamp != stamp;
     FOR_MEMBERS(u, m)
-    if (result == MIRROR_OK && m->copy->exists && !*has_changed)
-        result = target_reload_record(j->target, m->copy, has_changed);
+    {
+        const uint64_t record_stamp = m->copy->record.stamp;
+
+        if (result != MIRROR_OK || !m->copy->exists || *has_changed) continue;
+        result = target_reload_record(j->target, m->copy);
+        *has_changed = result == MIRROR_OK && m->copy->record.stamp != record_stamp;
+    }
     return result;
 }
 

@@ -55,14 +55,15 @@ void suspension_limit_completeness(const struct standby *p, struct completeness 
 const char *suspension_describe(const struct standby *p, char *out, size_t size)
 {
     const struct suspended_keyspace *k = p->suspended;
-    char time[UTC_TEXT_SIZE];
+    char time[TIMESTAMP_TEXT_MAX];
 
     out[0] = 0;
     if (k == NULL) return out;
     size_t len = (size_t)snprintf(out, size, "shard %u of the source is unavailable", k->shard);
     for (; k != NULL && len < size; k = k->next)
         len += (size_t)snprintf(out + len, size - len, "; keyspace %s is complete until %s",
-                                k->name, format_utc(completeness_floor_ms(&k->completeness), time));
+                                k->name,
+                                timestamp_format(completeness_floor_ms(&k->completeness), time));
     return out;
 }
 
@@ -258,8 +259,8 @@ static bool has_advanced(const struct feed_event *e)
     const struct suspended_keyspace *k = e->stream->context;
 
     for (const struct feed_entry *entry = e->entries; entry < e->entries + e->n_entries; entry++)
-        if (max_i64(feed_entry_get_time(entry, "closed"), feed_entry_get_time(entry, "promised")) >
-            k->closed_ms)
+        if (max_i64(row_parse_number(entry->fields, "closed"),
+                    row_parse_number(entry->fields, "promised")) > k->closed_ms)
             return true;
     return e->stream->is_finished;
 }

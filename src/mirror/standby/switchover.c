@@ -53,12 +53,11 @@ static enum mirror_result visit_keyspace(struct standby_switch *w, const struct 
                                          keyspace_step_fn *step)
 {
     struct keyspace_pair k;
-    bool has_changed = false;
-    enum mirror_result result = target_get(&w->base.target, item->name, &k.copy);
+    enum mirror_result result = target_get_fresh(&w->base.target, item->name, &k.copy);
 
     if (result == MIRROR_OK) result = target_refresh(&w->base.target, k.copy);
     if (result == MIRROR_OK && k.copy->exists)
-        result = target_reload_record(&w->base.target, k.copy, &has_changed);
+        result = target_reload_record(&w->base.target, k.copy);
     if (result != MIRROR_OK || !is_switched(w, k.copy)) return result;
     char *policy = feed_copy_text(item->value);
     k.policy = policy;
@@ -258,8 +257,8 @@ static enum mirror_result compare_functions(struct standby_switch *w)
     struct catalog_item item;
 
     if (!catalog_next(&in, CATALOG_FUNCTION, &item)) return MIRROR_OK;
-    const enum mirror_result result = target_call(
-        &w->base.target, -1, WORDS(BYTES_OF("FUNCTION"), BYTES_OF("LIST"), BYTES_OF("WITHCODE")));
+    const enum mirror_result result = TARGET_CALL(&w->base.target, -1, "FUNCTION", "LIST",
+                                                  "WITHCODE");
     if (result != MIRROR_OK) return result;
     do {
         if (!has_library(w->base.target.reply, item.value))
@@ -274,18 +273,16 @@ static enum mirror_result compare_users(struct standby_switch *w)
     const bool is_all = standby_follows_all(w->p);
     const char *login = w->p->options->from.credentials->user;
     struct catalog_item users;
-    struct meta_user user;
-    struct bytes encoded;
+    struct meta_user user, copy;
 
     if (!catalog_find(w->catalog.effects, CATALOG_USERS, BYTES_OF(""), &users)) return MIRROR_OK;
-    const enum mirror_result result = target_call(&w->base.target, -1,
-                                                  WORDS(BYTES_OF("ACL"), BYTES_OF("DUMP")));
+    const enum mirror_result result = TARGET_CALL(&w->base.target, -1, "ACL", "DUMP");
     if (result != MIRROR_OK) return result;
     for (struct cursor in = meta_users_cursor(users.value); meta_users_next(&in, &user);) {
         const bool is_needed = is_all || !(bytes_equal(user.name, META_USER_DEFAULT) ||
                                            bytes_equal_str(user.name, login != NULL ? login : ""));
-        const bool exists = dump_find_user(w->base.target.reply->text, user.name, &encoded);
-        if (is_needed && (!exists || (is_all && !bytes_equal(encoded, user.encoded))))
+        const bool exists = meta_users_find(w->base.target.reply->text, user.name, &copy);
+        if (is_needed && (!exists || (is_all && !bytes_equal(copy.encoded, user.encoded))))
             return set_different(w, "user", user.name);
     }
     return MIRROR_OK;

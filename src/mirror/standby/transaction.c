@@ -114,7 +114,7 @@ static void add_write(struct attempt *a, const struct target_keyspace *k, uint32
                                  BYTES_OF("WRITE"),
                                  target_key_in_slot(a->t, k, slot, key),
                                  effects,
-                                 {(const uint8_t *)token, format_i64(token, k->token)},
+                                 format_i64_as_bytes(token, k->token),
                                  time};
 
     pipeline_select(a->t, &a->writes, k->database);
@@ -225,10 +225,10 @@ static void add_applies(struct attempt *a, struct target_keyspace *k,
                                      : mirror_cursor_is_partial(bytes_of_str(s->cursor));
         choose_cursor(a, s, has_streams ? state == RECORD_LOADING : was_partial, saved.streams);
         pipeline_select(a->t, &a->multi, k->database);
-        pipeline_add(&a->multi, WORDS(BYTES_OF("MIRROR"), BYTES_OF("APPLY"), bytes_of_str(s->name),
-                                      bytes_of_str(s->cursor), bytes_of_str(s->next_cursor),
-                                      buf_bytes(&s->effects),
-                                      {(const uint8_t *)time, format_i64(time, saved.cut_ms)}));
+        pipeline_add(&a->multi,
+                     WORDS(BYTES_OF("MIRROR"), BYTES_OF("APPLY"), bytes_of_str(s->name),
+                           bytes_of_str(s->cursor), bytes_of_str(s->next_cursor),
+                           buf_bytes(&s->effects), format_i64_as_bytes(time, saved.cut_ms)));
     }
 }
 
@@ -423,8 +423,12 @@ static enum mirror_result find_rival(struct attempt *a)
     enum mirror_result result = MIRROR_OK;
     struct target_keyspace *k;
 
-    for (uint64_t at = 0; result == MIRROR_OK && (k = target_next(a->t, &at)) != NULL;)
-        if (k->is_touched) result = target_reload_record(a->t, k, &a->j->has_other_writer);
+    for (uint64_t at = 0; result == MIRROR_OK && (k = target_next(a->t, &at)) != NULL;) {
+        const uint64_t stamp = k->record.stamp;
+
+        if (k->is_touched) result = target_reload_record(a->t, k);
+        a->j->has_other_writer |= result == MIRROR_OK && k->record.stamp != stamp;
+    }
     return result == MIRROR_OK ? target_retry_quietly(a->t) : result;
 }
 

@@ -120,15 +120,12 @@ bool saved_stream_next(struct cursor *in, struct saved_stream *out)
 static bool find_carried(struct bytes carried, const char *kind, struct bytes name,
                          struct cursor *range)
 {
-    const size_t skip = strlen(kind);
     struct cursor in = cursor_of(carried);
     struct bytes item;
 
     for (range->at = in.at; get_blob(&in, &item); range->at = in.at) {
         range->end = in.at;
-        if (bytes_start_with(item, kind) &&
-            bytes_equal((struct bytes){item.at + skip, item.len - skip}, name))
-            return true;
+        if (bytes_skip_prefix(&item, kind) && bytes_equal(item, name)) return true;
     }
     return false;
 }

@@ -112,7 +112,7 @@ enum mirror_result target_send_once(struct target *t, const struct pipeline *p)
     if (ok && t->refusal.kind != VALUE_ERROR) return MIRROR_OK;
     const bool is_temporary = !ok || is_transient_or_full_error(&t->refusal);
     (void)target_set_error(t, MIRROR_RETRY, "target: %s", ok ? t->refusal_text : l->client.error);
-    if (is_temporary) mirror_avoid_server(l);
+    if (is_temporary) link_avoid_server(l);
     return is_temporary ? MIRROR_RETRY : MIRROR_FAILED;
 }
 
@@ -139,6 +139,16 @@ enum mirror_result target_call(struct target *t, int database, const struct byte
     t->n_failures = n_failures;
     buf_free(&p.bytes);
     return result;
+}
+
+enum mirror_result target_call_strings(struct target *t, int database, int n,
+                                       const char *const *args)
+{
+    struct bytes words[LINK_ARGS_MAX];
+
+    for (int i = 0; i < n; i++)
+        words[i] = bytes_of_str(args[i]);
+    return target_call(t, database, words, (uint32_t)n);
 }
 
 enum mirror_result target_call_blobs(struct target *t, struct bytes args)

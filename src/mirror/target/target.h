@@ -83,10 +83,6 @@ static inline enum mirror_result target_retry_quietly(struct target *t)
 
 /* ---- commands ---- */
 
-#define WORDS(...)                                                                                 \
-    (const struct bytes[]){__VA_ARGS__},                                                           \
-        (uint32_t)(sizeof((const struct bytes[]){__VA_ARGS__}) / sizeof(struct bytes))
-
 struct pipeline pipeline_new(struct target *t);
 /* Adds a SELECT, if the pipeline is in another database. */
 void pipeline_select(struct target *t, struct pipeline *p, uint8_t database);
@@ -99,6 +95,10 @@ bool target_wait_to_retry(struct target *t);
 /* Sends one command in the given database, or in any database if that is -1. */
 enum mirror_result target_call(struct target *t, int database, const struct bytes *args,
                                uint32_t n_args);
+/* Works like target_call(), but the arguments are strings. */
+#define TARGET_CALL(t, database, ...) target_call_strings(t, database, COMMAND_WORDS(__VA_ARGS__))
+enum mirror_result target_call_strings(struct target *t, int database, int n,
+                                       const char *const *args);
 /* Works like target_call(), but the arguments are the blobs in `args`. */
 enum mirror_result target_call_blobs(struct target *t, struct bytes args);
 
@@ -109,6 +109,11 @@ enum mirror_result target_identify(struct target *t);
 /* Returns a keyspace from the cache, which fetches the keyspace on first use. The struct is valid
  * until target_close(). */
 enum mirror_result target_get(struct target *t, struct bytes name, struct target_keyspace **out);
+/* Calls target_get() and target_refresh(). */
+enum mirror_result target_get_fresh(struct target *t, struct bytes name,
+                                    struct target_keyspace **out);
+/* Returns a keyspace from the cache, or NULL if the keyspace is not cached or does not exist. */
+const struct target_keyspace *target_find(const struct target *t, struct bytes name);
 /* Fetches the keyspace again. Keeps the cached cursors if the shards are the same, and the cached
  * record if the keyspace still exists. */
 enum mirror_result target_refresh(struct target *t, struct target_keyspace *k);
@@ -123,9 +128,11 @@ enum mirror_result target_get_by_prefix(struct target *t, const char *prefix);
 bool target_is_unused_database(const struct target_keyspace *k);
 /* Iterates over the existing keyspaces in the cache. Start with *at set to 0. */
 struct target_keyspace *target_next(const struct target *t, uint64_t *at);
-/* Replaces the cached record with the stored one. Sets *has_changed if its stamp differs. */
-enum mirror_result target_reload_record(struct target *t, struct target_keyspace *k,
-                                        bool *has_changed);
+/* Replaces the cached record with the stored one. */
+enum mirror_result target_reload_record(struct target *t, struct target_keyspace *k);
+/* Stores the keyspace's record, if the stored one still starts with `expected`. */
+enum mirror_result target_store_record(struct target *t, const struct target_keyspace *k,
+                                       const struct mirror_record *record, struct bytes expected);
 /* Gives the keyspace a record with a stamp, if it has none. Every later promotion then changes the
  * record, and so makes the next transaction fail. */
 enum mirror_result target_ensure_stamp(struct target *t, struct target_keyspace *k, uint64_t stamp);

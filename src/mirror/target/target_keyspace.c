@@ -38,8 +38,7 @@ static void replace_shards(struct target *t, struct target_keyspace *k, uint32_t
 enum mirror_result target_identify(struct target *t)
 {
     struct stream_name_parts name;
-    const enum mirror_result result = target_call(
-        t, -1, WORDS(BYTES_OF("KEYSPACE"), BYTES_OF("FEED"), BYTES_OF("*")));
+    const enum mirror_result result = TARGET_CALL(t, -1, "KEYSPACE", "FEED", "*");
 
     if (result != MIRROR_OK) return result;
     if (t->reply->kind != VALUE_ARRAY || t->reply->n != 1 ||
@@ -54,9 +53,7 @@ static enum mirror_result fetch_options(struct target *t, struct target_keyspace
 {
     enum mirror_result result;
 
-    while ((result = target_call(
-                t, -1, WORDS(BYTES_OF("KEYSPACE"), BYTES_OF("INFO"), bytes_of_str(k->name)))) ==
-               MIRROR_OK &&
+    while ((result = TARGET_CALL(t, -1, "KEYSPACE", "INFO", k->name)) == MIRROR_OK &&
            !row_text_equals(t->reply, "state", "active")) {
         result = target_set_error(t, MIRROR_RETRY,
                                   "target: keyspace %s is being created or dropped", k->name);
@@ -99,8 +96,7 @@ static enum mirror_result fetch_leaderless_shards(struct target *t, struct targe
 /* Keeps the cached cursors of unchanged shards, unless `replaces` is set. */
 static enum mirror_result fetch_cursors(struct target *t, struct target_keyspace *k, bool replaces)
 {
-    const enum mirror_result result = target_call(
-        t, -1, WORDS(BYTES_OF("MIRROR"), BYTES_OF("STATUS"), bytes_of_str(k->name)));
+    const enum mirror_result result = TARGET_CALL(t, -1, "MIRROR", "STATUS", k->name);
 
     if (result != MIRROR_OK) return result;
     if (t->reply->kind != VALUE_ARRAY || t->reply->n == 0 || t->reply->n > SLOTS)
@@ -128,14 +124,11 @@ uint8_t target_record_name(const struct target *t, const struct target_keyspace 
     return (k->has_leader ? k : find_cached(t, BYTES_OF("default")))->database;
 }
 
-enum mirror_result target_reload_record(struct target *t, struct target_keyspace *k,
-                                        bool *has_changed)
+enum mirror_result target_reload_record(struct target *t, struct target_keyspace *k)
 {
     char name[MIRROR_RECORD_NAME_MAX];
     const uint8_t database = target_record_name(t, k, name);
-    const uint64_t stamp = k->record.stamp;
-    const enum mirror_result result = target_call(
-        t, database, WORDS(BYTES_OF("MIRROR"), BYTES_OF("LOAD"), bytes_of_str(name)));
+    const enum mirror_result result = TARGET_CALL(t, database, "MIRROR", "LOAD", name);
 
     if (result != MIRROR_OK) return result;
     buf_set(&k->stored, t->reply->text);
@@ -144,29 +137,37 @@ enum mirror_result target_reload_record(struct target *t, struct target_keyspace
                                 "target: the record of keyspace %s has an unknown format; use the "
                                 "newest version of sennit",
                                 k->name);
-    *has_changed |= k->record.stamp != stamp;
     return MIRROR_OK;
+}
+
+enum mirror_result target_store_record(struct target *t, const struct target_keyspace *k,
+                                       const struct mirror_record *record, struct bytes expected)
+{
+    char name[MIRROR_RECORD_NAME_MAX];
+    const uint8_t database = target_record_name(t, k, name);
+    struct buf value = buf_new(&t->mem);
+
+    mirror_record_encode(&value, record);
+    const enum mirror_result result = target_call(t, database,
+                                                  WORDS(BYTES_OF("MIRROR"), BYTES_OF("STORE"),
+                                                        bytes_of_str(name), buf_bytes(&value),
+                                                        expected));
+
+    buf_free(&value);
+    return result;
 }
 
 enum mirror_result target_ensure_stamp(struct target *t, struct target_keyspace *k, uint64_t stamp)
 {
-    char name[MIRROR_RECORD_NAME_MAX];
-    const uint8_t database = target_record_name(t, k, name);
     const enum mirror_record_state state = k->record.state;
-    struct buf value = buf_new(&t->mem);
-    bool has_changed = false;
+    const struct mirror_record record = {state == RECORD_NONE ? RECORD_AT_CUT : state, stamp,
+                                         .first_shard = k->first_shard};
 
     if (k->record.stamp != 0) return MIRROR_OK;
-    mirror_record_encode(&value,
-                         &(struct mirror_record){state == RECORD_NONE ? RECORD_AT_CUT : state,
-                                                 stamp, .first_shard = k->first_shard});
-    enum mirror_result result = target_call(t, database,
-                                            WORDS(BYTES_OF("MIRROR"), BYTES_OF("STORE"),
-                                                  bytes_of_str(name), buf_bytes(&value),
-                                                  buf_bytes(&k->stored)));
-    buf_free(&value);
+    enum mirror_result result = target_store_record(t, k, &record, buf_bytes(&k->stored));
+
     if (result == MIRROR_OK || mirror_has_target_changed(&t->refusal))
-        result = target_reload_record(t, k, &has_changed);
+        result = target_reload_record(t, k);
     return result == MIRROR_OK && k->record.stamp != stamp ? target_retry_quietly(t) : result;
 }
 
@@ -183,12 +184,11 @@ static void forget_keyspace(struct target *t, struct target_keyspace *k)
 enum mirror_result target_refresh(struct target *t, struct target_keyspace *k)
 {
     const bool existed = k->exists;
-    bool has_changed = false;
     enum mirror_result result = fetch_options(t, k);
 
     if (result == MIRROR_OK)
         result = k->has_leader ? fetch_cursors(t, k, false) : fetch_leaderless_shards(t, k);
-    if (result == MIRROR_OK && !existed) result = target_reload_record(t, k, &has_changed);
+    if (result == MIRROR_OK && !existed) result = target_reload_record(t, k);
     /* The cursors must not be older than the record. If they are newer, the record shows that. */
     if (result == MIRROR_OK && !existed && k->has_leader && k->record.state != RECORD_NONE)
         result = fetch_cursors(t, k, true);
@@ -228,11 +228,26 @@ enum mirror_result target_get(struct target *t, struct bytes name, struct target
     return result == MIRROR_OK ? get_keyspace(t, name, out) : result;
 }
 
+enum mirror_result target_get_fresh(struct target *t, struct bytes name,
+                                    struct target_keyspace **out)
+{
+    const enum mirror_result result = target_get(t, name, out);
+
+    return result == MIRROR_OK ? target_refresh(t, *out) : result;
+}
+
+const struct target_keyspace *target_find(const struct target *t, struct bytes name)
+{
+    const struct target_keyspace *k = find_cached(t, name);
+
+    return k != NULL && k->exists ? k : NULL;
+}
+
 enum mirror_result target_get_by_prefix(struct target *t, const char *prefix)
 {
     struct owned_reply names = {0};
     struct target_keyspace *k;
-    enum mirror_result result = target_call(t, -1, WORDS(BYTES_OF("KEYSPACE"), BYTES_OF("LIST")));
+    enum mirror_result result = TARGET_CALL(t, -1, "KEYSPACE", "LIST");
 
     if (result == MIRROR_OK) resp_client_take_reply(&t->link.client, &names);
     for (uint32_t i = 0; result == MIRROR_OK && i < names.reply->n; i++) {
@@ -260,11 +275,8 @@ bool target_is_unused_database(const struct target_keyspace *k)
 
 struct target_keyspace *target_next(const struct target *t, uint64_t *at)
 {
-    uint64_t hash;
-    void *value;
-
-    while (hmap_next(&t->keyspaces, at, &hash, &value))
-        if (((struct target_keyspace *)value)->exists) return value;
+    for (struct target_keyspace *k; (k = hmap_next_value(&t->keyspaces, at)) != NULL;)
+        if (k->exists) return k;
     return NULL;
 }
 

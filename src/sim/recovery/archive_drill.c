@@ -12,11 +12,11 @@
 #include <stdio.h>
 
 #include "backup/archive/archive.h"
-#include "backup/archive/timestamp.h"
 #include "backup/restore/restore.h"
 #include "base/minmax.h"
 #include "controller/retention/cluster_job.h"
 #include "controller/retention/registrations.h"
+#include "libclient/output/timestamp.h"
 #include "sim/recovery/drill.h"
 
 #define ARCHIVE TOOL_DIRECTORY "/archive"

@@ -4,9 +4,9 @@
 
 #include <stdio.h>
 
-#include "backup/archive/timestamp.h"
 #include "base/minmax.h"
 #include "controller/retention/registrations.h"
+#include "libclient/output/timestamp.h"
 #include "sim/workloads/workload.h"
 
 enum { TOOL_TIMEOUT_S = 120, TARGET_CLOCK_LAG_MS = 60000 };

@@ -7,12 +7,10 @@
 #include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
-#include <unistd.h>
 
 #include "backup/archive/follow/maintenance.h"
 #include "backup/archive/format1/follow.h"
 #include "backup/archive/read/stored_generation.h"
-#include "backup/archive/timestamp.h"
 #include "backup/archive/write/cluster_recorder.h"
 #include "backup/archive/write/takeover.h"
 #include "backup/archive/write/writer_claim.h"
@@ -21,6 +19,7 @@
 #include "host/os/entropy.h"
 #include "host/os/memory.h"
 #include "libclient/job_mode.h"
+#include "libclient/output/timestamp.h"
 #include "libclient/report.h"
 #include "libclient/tool_mutant.h"
 #include "meta/registration/registration.h"

@@ -3,7 +3,6 @@
 #include "backup/archive/follow/maintenance.h"
 
 #include <pthread.h>
-#include <signal.h>
 #include <stdatomic.h>
 #include <stdio.h>
 

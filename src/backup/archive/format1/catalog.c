@@ -89,8 +89,7 @@ static bool apply_keyspace_record(struct archive_catalog *c, const struct archiv
         hmap_put(&c->keyspaces, hash64(r->name), k);
         c->is_span_open = false;
     }
-    if (bytes_equal(buf_bytes(&k->policy), r->policy)) return true;
-    buf_set(&k->policy, r->policy);
+    if (!bytes_equal(buf_bytes(&k->policy), r->policy)) buf_set(&k->policy, r->policy);
     return true;
 }
 

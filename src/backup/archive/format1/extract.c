@@ -63,11 +63,6 @@ static bool compute_restore_cut(struct format1_extraction *x)
     return true;
 }
 
-static bool is_keyspace_selected(const struct arg_list *wanted, const char *name)
-{
-    return wanted->n == 0 || arg_list_contains(wanted, name);
-}
-
 static void add_feed_keyspaces(struct format1_extraction *x, const struct arg_list *wanted,
                                struct manifest *m)
 {
@@ -75,7 +70,7 @@ static void add_feed_keyspaces(struct format1_extraction *x, const struct arg_li
 
     for (uint64_t at = 0; (s = hmap_next_value(&x->generation.catalog.streams, &at)) != NULL;) {
         const struct catalog_keyspace *k = s->keyspace;
-        if (!is_keyspace_selected(wanted, k->name) ||
+        if (!arg_list_selects(wanted, bytes_of_str(k->name)) ||
             manifest_find_keyspace(m, bytes_of_str(k->name)) < m->n_keyspaces)
             continue;
         manifest_add_keyspace(m, bytes_of_str(k->name), buf_bytes(&k->policy));
@@ -101,7 +96,8 @@ static bool add_base_to_manifest(struct format1_extraction *x, const struct arg_
         const uint32_t at = manifest_find_keyspace(m, bytes_of_str(k->name));
         /* Skip a keyspace of the base backup if it was dropped and a keyspace with a change feed
          * now has its name. */
-        if (!is_keyspace_selected(wanted, k->name) || at < x->first_base_keyspace) continue;
+        if (!arg_list_selects(wanted, bytes_of_str(k->name)) || at < x->first_base_keyspace)
+            continue;
         if (at == m->n_keyspaces)
             manifest_add_keyspace(m, bytes_of_str(k->name), bytes_of_str(k->policy));
         struct manifest_shard *shard = manifest_add_shard(m);
@@ -162,7 +158,7 @@ bool format1_replay(struct format1_extraction *x, struct archive_replay *replay)
                                                            r.entry.time_ms, false});
         progress_add(&progress, 0, r.effects.len);
     }
-    progress_hide(&progress);
+    progress_hide();
     return ok;
 }
 

@@ -57,14 +57,21 @@ static bool abandon_next_generation(struct format1_backup *f)
 static _Noreturn void run_base_backup_child(const struct format1_backup *f, pid_t parent)
 {
     char generation[PATH_MAX], path[PATH_MAX + 8];
+    const struct backup_options base = {.target = f->source->target,
+                                        .dir = path,
+                                        .keyspaces = *f->options->keyspaces,
+                                        .without_users = f->options->without_users,
+                                        .is_temporary = true,
+                                        .is_base = true,
+                                        .kind = MOVE_BACKUP,
+                                        .region.ignores_regions = true};
 
     /* After kill -9 of the parent, the child must not keep the lock or write more files. */
     if (prctl(PR_SET_PDEATHSIG, SIGKILL) != 0 || getppid() != parent) _exit(1);
     close(f->lock_fd);
     snprintf(path, sizeof path, "%s/base",
              archive_dir_generation_path(&f->dir, f->next_number, true, generation));
-    _exit(!backup_create_base(&f->source->target, path, f->options->keyspaces,
-                              f->options->without_users));
+    _exit(create_or_verify_backup(&base) != 0);
 }
 
 static bool begin_next_generation(struct format1_backup *f)

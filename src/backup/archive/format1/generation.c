@@ -11,6 +11,7 @@
 
 #include "base/hash.h"
 #include "libclient/cluster_link.h"
+#include "libclient/publish_file.h"
 #include "libclient/report.h"
 
 enum {
@@ -204,11 +205,7 @@ bool generation_resume_writing(struct archive_generation *g)
 
 static bool flush_write_buffer(struct archive_generation *g)
 {
-    for (size_t done = 0; done < g->buffer.len;) {
-        const ssize_t n = write(g->fd, g->buffer.at + done, g->buffer.len - done);
-        if (n < 0 && errno != EINTR) return report_segment_io_error(g, "write");
-        if (n > 0) done += (size_t)n;
-    }
+    if (!write_fully(g->fd, buf_bytes(&g->buffer))) return report_segment_io_error(g, "write");
     g->buffer.len = 0;
     if (g->buffer.cap > 4 * IO_BYTES) buf_free(&g->buffer);
     return true;

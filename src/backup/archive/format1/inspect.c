@@ -8,18 +8,6 @@
 #include "backup/backup_dir.h"
 #include "libclient/report.h"
 
-static bool verify_shard(struct backup_dir *dir, const struct manifest_shard *shard)
-{
-    struct shard_reader reader;
-    struct backup_record record;
-    bool end = false, ok = shard_reader_open(&reader, dir, shard);
-
-    while (ok && !end)
-        ok = shard_reader_next(&reader, &record, &end);
-    shard_reader_close(&reader);
-    return ok;
-}
-
 static bool verify_base_backup(struct mem *mem, const char *generation)
 {
     static struct backup_dir dir;
@@ -29,7 +17,7 @@ static bool verify_base_backup(struct mem *mem, const char *generation)
     snprintf(path, sizeof path, "%s/base", generation);
     bool ok = backup_dir_open(&dir, mem, path, &m);
     for (uint32_t i = 0; ok && i < m.n_shards; i++)
-        ok = verify_shard(&dir, &m.shards[i]);
+        ok = shard_file_verify(&dir, &m.shards[i], &(struct progress_line){0});
     if (!ok) print_problem("%s", dir.error);
     manifest_free(&m);
     backup_dir_close(&dir);

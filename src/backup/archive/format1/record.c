@@ -16,11 +16,8 @@ static void encode_or_decode_position(struct record_codec *c, struct archive_pos
 static void encode_or_decode_entry(struct record_codec *c, struct archive_record *r)
 {
     struct cut_entry *e = &r->entry;
-    uint64_t shard = e->shard;
 
-    encode_or_decode_number(c, &shard);
-    c->failed |= shard > UINT32_MAX;
-    e->shard = (uint32_t)shard;
+    encode_or_decode_u32(c, &e->shard);
     encode_or_decode_position(c, &r->position);
     e->index = r->position.index;
     encode_or_decode_time(c, &e->time_ms);

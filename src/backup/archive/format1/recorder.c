@@ -6,7 +6,6 @@
 #include <stdio.h>
 
 #include "base/hash.h"
-#include "base/text.h"
 #include "libclient/report.h"
 #include "mirror/feed/parse.h"
 
@@ -32,7 +31,7 @@ void recorder_report_problem(struct feed_recorder *r, const char *error)
 {
     if (clock_ms() < r->report_due_ms) return;
     r->report_due_ms = clock_ms() + REPORT_INTERVAL_MS;
-    fprintf(stderr, "sennit: the backup is waiting: %s\n", error);
+    print_note("the backup is waiting: %s", error);
 }
 
 static void fail_on_unexpected_reply(struct feed_recorder *r, const char *command)
@@ -55,14 +54,6 @@ static bool parse_feed_entry_id(struct bytes id, struct archive_position *out)
             *number = *number * 10 + (uint64_t)(id.at[i] - '0');
     }
     return true;
-}
-
-/* Returns the number in a field, or 0 if the field is absent. */
-static int64_t field_number_or_zero(const struct resp_value *map, const char *name)
-{
-    int64_t n;
-
-    return parse_i64(row_get_text(map, name), &n) && n > 0 ? n : 0;
 }
 
 /* ---- streams ---- */
@@ -133,10 +124,10 @@ static void record_feed_entry(struct feed_recorder *r, uint32_t shard, const str
     struct archive_record record = {
         .kind = ARCHIVE_ENTRY,
         .entry = {.shard = shard,
-                  .time_ms = field_number_or_zero(e->fields, "time"),
+                  .time_ms = row_parse_number(e->fields, "time"),
                   .txn = txn.len > 0 ? hash64(txn) | 1 : 0,
-                  .prepared_index = (uint64_t)field_number_or_zero(e->fields, "prepared-index"),
-                  .prepared_ms = field_number_or_zero(e->fields, "prepared")},
+                  .prepared_index = (uint64_t)row_parse_number(e->fields, "prepared-index"),
+                  .prepared_ms = row_parse_number(e->fields, "prepared")},
         .effects = e->data};
     struct archive_position *p = &record.position;
 
@@ -172,14 +163,14 @@ static void on_stream_info(struct feed_recorder *r, uint32_t shard, const struct
         fail_on_unexpected_reply(r, "XINFO STREAM");
         return;
     }
-    record.slot_first = (uint64_t)field_number_or_zero(map, "first-slot");
-    record.slot_last = (uint64_t)field_number_or_zero(map, "last-slot");
+    record.slot_first = (uint64_t)row_parse_number(map, "first-slot");
+    record.slot_last = (uint64_t)row_parse_number(map, "last-slot");
     if (record.slot_first != s->slot_first || record.slot_last != s->slot_last)
         (void)recorder_append_record(r, &record);
     const struct horizon_info info = {
-        .watermark_ms = field_number_or_zero(map, "time"),
+        .watermark_ms = row_parse_number(map, "time"),
         .last_index = last.index,
-        .prepared_index = (uint64_t)field_number_or_zero(map, "prepared-index"),
+        .prepared_index = (uint64_t)row_parse_number(map, "prepared-index"),
         .is_empty = bytes_equal(row_get_text(map, "first-id"),
                                 row_get_text(map, "last-generated-id"))};
     horizon_on_stream_info(&r->horizon, shard, &info);

@@ -4,8 +4,9 @@
 
 #include <stdio.h>
 
-#include "backup/archive/timestamp.h"
 #include "libclient/output/json_print.h"
+#include "libclient/output/timestamp.h"
+#include "libclient/report.h"
 #include "mirror/feed/completeness_text.h"
 
 static const struct completeness_period *get_periods(const struct buf *periods, size_t *n)
@@ -73,6 +74,6 @@ void restored_writes_finish(struct restored_writes *w, int64_t time_ms, bool pri
     }
     hmap_free(&w->shards);
     if (prints && completeness_floor_ms(&all) < time_ms)
-        fprintf(stderr, "sennit: MODE multi and paxos have the writes before %s%s\n",
-                timestamp_format(all.time_ms, time), describe_exception_suffix(&all, text));
+        print_note("MODE multi and paxos have the writes before %s%s",
+                   timestamp_format(all.time_ms, time), describe_exception_suffix(&all, text));
 }

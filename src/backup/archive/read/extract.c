@@ -12,9 +12,9 @@
 #include <unistd.h>
 
 #include "backup/archive/read/segment_replay.h"
-#include "backup/archive/timestamp.h"
 #include "base/hash.h"
 #include "base/minmax.h"
+#include "libclient/output/timestamp.h"
 #include "libclient/report.h"
 
 #define TEMP_PREFIX "sennit-restore-"
@@ -86,9 +86,8 @@ static void print_later_partial_span(const struct archive_extraction *x,
     char time[TIMESTAMP_TEXT_MAX];
 
     if (last->times.to_ms > x->time_ms)
-        fprintf(stderr,
-                "sennit: --keyspace can restore times up to %s, except for these keyspaces: %.*s\n",
-                timestamp_format(last->times.to_ms, time), BYTES_ARGS(last->excluded));
+        print_note("--keyspace can restore times up to %s, except for these keyspaces: %.*s",
+                   timestamp_format(last->times.to_ms, time), BYTES_ARGS(last->excluded));
 }
 
 /* Sets x->time_ms to the latest time. Fails if damage may hide a later one. Generations overlap, so
@@ -143,22 +142,19 @@ static void print_base_times(const struct format1_extraction *x, const struct ex
     timestamp_format(x->base_time_ms, time);
     for (uint32_t i = x->first_base_keyspace; i < m->n_keyspaces; i++) {
         const struct bytes mode = manifest_policy_option(m->keyspaces[i].policy, "MODE");
-        fprintf(stderr,
-                "sennit: keyspace %s is MODE %.*s, and is restored as of the full backup at "
-                "%s\n",
-                m->keyspaces[i].name, BYTES_ARGS(mode), time);
+        print_note("keyspace %s is MODE %.*s, and is restored as of the full backup at %s",
+                   m->keyspaces[i].name, BYTES_ARGS(mode), time);
     }
     if (has_functions || has_users)
-        fprintf(stderr, "sennit: %s are restored as of the full backup at %s\n",
-                !has_functions ? "the users"
-                : has_users    ? "the functions and users"
-                               : "the functions",
-                time);
+        print_note("%s are restored as of the full backup at %s",
+                   !has_functions ? "the users"
+                   : has_users    ? "the functions and users"
+                                  : "the functions",
+                   time);
     if (o->keyspaces->n == 0)
-        fprintf(stderr,
-                "sennit: this backup was made below feature level 5, so it lacks any keyspace of "
-                "MODE multi or paxos that was created after %s\n",
-                time);
+        print_note("this backup was made below feature level 5, so it lacks any keyspace of MODE "
+                   "multi or paxos that was created after %s",
+                   time);
 }
 
 static bool plan_format1(struct archive_extraction *x, const struct extract_options *o,
@@ -184,7 +180,7 @@ bool extract_plan_restore(struct archive_extraction *x, const struct extract_opt
         return false;
     object_store_set_cache(x->archive.store, extract_work_dir(o->work_dir));
     if (!choose_generation(x, o)) return false;
-    fprintf(stderr, "sennit: restoring the state at %s\n", timestamp_format(x->time_ms, time));
+    print_note("restoring the state at %s", timestamp_format(x->time_ms, time));
     m->time_ms = x->time_ms;
     if (x->generation.objects.is_format1) return plan_format1(x, o, m);
     x->has_plan = true;

@@ -5,10 +5,10 @@
 #include "backup/archive/archive.h"
 #include "backup/archive/read/completeness_report.h"
 #include "backup/archive/read/stored_generation.h"
-#include "backup/archive/timestamp.h"
 #include "base/minmax.h"
 #include "host/os/memory.h"
 #include "libclient/output/json_print.h"
+#include "libclient/output/timestamp.h"
 #include "libclient/report.h"
 #include "mirror/feed/parse.h"
 

@@ -2,13 +2,12 @@
 /* Applies catalog entries, and turns the result into a manifest. See restore_plan.h. */
 #include "backup/archive/read/restore_plan.h"
 
-#include <stdio.h>
-
 #include "backup/archive/catalog_keys.h"
 #include "backup/archive/read/segment_reader.h"
 #include "data/effect.h"
 #include "data/rdb/dump.h"
 #include "data/rdb/file_writer.h"
+#include "libclient/report.h"
 
 #define MIRROR_OPTION " MIRROR yes"
 
@@ -134,20 +133,13 @@ void restore_plan_free(struct restore_plan *p)
     buf_free(&p->adoptions);
 }
 
-static bool is_wanted(const struct restore_plan *p, struct bytes name)
-{
-    for (int i = 0; i < p->wanted->n; i++)
-        if (bytes_equal_str(name, p->wanted->items[i])) return true;
-    return p->wanted->n == 0;
-}
-
 const struct catalog_item *restore_plan_next_keyspace(const struct restore_plan *p, size_t *at,
                                                       struct bytes *name)
 {
     while (*at < count_items(p)) {
         const struct catalog_item *item = item_at(p, (*at)++);
         if (catalog_key_parse(buf_bytes(&item->key), name) == CATALOG_KEY_KEYSPACE &&
-            item->created_ms != 0 && is_wanted(p, *name))
+            item->created_ms != 0 && arg_list_selects(p->wanted, *name))
             return item;
     }
     return NULL;
@@ -200,19 +192,17 @@ void restore_plan_print_omissions(const struct restore_plan *p, bool without_use
     for (size_t i = 0; i < count_items(p); i++) {
         const struct catalog_item *item = item_at(p, i);
         if (catalog_key_parse(buf_bytes(&item->key), &name) != CATALOG_KEY_KEYSPACE ||
-            !is_wanted(p, name))
+            !arg_list_selects(p->wanted, name))
             continue;
         if (item->created_ms == 0)
-            fprintf(stderr,
-                    "sennit: keyspace %.*s is not restored, because the backup's --keyspace "
-                    "options leave it out\n",
-                    BYTES_ARGS(name));
+            print_note("keyspace %.*s is not restored, because the backup's --keyspace options "
+                       "leave it out",
+                       BYTES_ARGS(name));
         else if (find_mirror_option(item) != NULL)
-            fprintf(stderr, "sennit: keyspace %.*s is restored without MIRROR yes\n",
-                    BYTES_ARGS(name));
+            print_note("keyspace %.*s is restored without MIRROR yes", BYTES_ARGS(name));
     }
     if (p->wanted->n == 0 && (p->omissions & CATALOG_OMITS_FUNCTIONS) != 0)
-        fputs("sennit: functions are not restored, because the backup has left them out\n", stderr);
+        print_note("functions are not restored, because the backup has left them out");
     if (p->wanted->n == 0 && !without_users && (p->omissions & CATALOG_OMITS_USERS) != 0)
-        fputs("sennit: users are not restored, because the backup has left them out\n", stderr);
+        print_note("users are not restored, because the backup has left them out");
 }

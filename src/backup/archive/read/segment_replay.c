@@ -2,14 +2,12 @@
 /* Chooses the entries of a restore, and moves adopted keys. See segment_replay.h. */
 #include "backup/archive/read/segment_replay.h"
 
-#include <stdio.h>
-
 #include "backup/archive/read/completeness_report.h"
 #include "backup/archive/read/direct_keys.h"
-#include "backup/archive/timestamp.h"
 #include "base/hash.h"
 #include "data/effect.h"
 #include "libclient/output/progress.h"
+#include "libclient/output/timestamp.h"
 #include "libclient/report.h"
 #include "libclient/tool_mutant.h"
 
@@ -213,24 +211,18 @@ static bool replay_entry(struct segment_replay *x, const struct segment_record *
 
 /* ---- segments ---- */
 
-static void collect_spans(struct segment_replay *x, const struct segment_record *cut)
+/* Collects the restorable times of a cut, and which writes of the restored shards the cut has. */
+static void collect_cut_state(struct segment_replay *x, const struct segment_record *cut)
 {
+    struct cursor in = cursor_of(cut->state);
     struct segment_record item;
 
-    for (struct cursor in = cursor_of(cut->state);
-         segment_record_decode(&in, &item) == SEGMENT_DECODED;)
+    while (segment_record_decode(&in, &item) == SEGMENT_DECODED) {
         if (item.kind == STATE_SPAN) (void)span_list_add(&x->spans, item.times, item.names);
-}
-
-static void collect_completeness(struct segment_replay *x, const struct segment_record *cut)
-{
-    struct segment_record item;
-
-    for (struct cursor in = cursor_of(cut->state);
-         segment_record_decode(&in, &item) == SEGMENT_DECODED;)
         if (item.kind == STATE_SHARD_WRITES &&
             find_store(x->plan, item.keyspace, item.created_ms) != REPLAY_NO_STORE)
             restored_writes_add(&x->writes, &item, x->plan->time_ms);
+    }
 }
 
 /* Returns SEGMENT_READ_RECORD at the cut that covers the time. */
@@ -242,8 +234,7 @@ static enum segment_read_result replay_segment(struct segment_replay *x,
 
     while ((result = segment_reader_next(reader, &r)) == SEGMENT_READ_RECORD &&
            !segment_record_covers(&r, x->plan->wanted, x->plan->time_ms)) {
-        if (r.kind == SEGMENT_CUT) collect_spans(x, &r);
-        if (r.kind == SEGMENT_CUT) collect_completeness(x, &r);
+        if (r.kind == SEGMENT_CUT) collect_cut_state(x, &r);
         if ((r.kind == SEGMENT_ENTRY && x->replay != NULL && !replay_entry(x, &r)) ||
             (r.kind == SEGMENT_ADOPTED && !complete_adoptions(x, r.commit_ms)))
             return SEGMENT_READ_FAILED;
@@ -252,7 +243,7 @@ static enum segment_read_result replay_segment(struct segment_replay *x,
         else if (!x->observer->on_record(x->observer->context, r.effects.len + r.state.len))
             return SEGMENT_READ_FAILED;
     }
-    if (result == SEGMENT_READ_RECORD) collect_completeness(x, &r);
+    if (result == SEGMENT_READ_RECORD) collect_cut_state(x, &r);
     return result;
 }
 
@@ -271,7 +262,7 @@ static enum segment_read_result replay_segments(struct segment_replay *x)
         segment_reader_seek(&reader, i);
         result = replay_segment(x, &reader);
     }
-    progress_hide(&x->progress);
+    progress_hide();
     if (result == SEGMENT_READ_END)
         result = segment_reader_report_corrupt(&reader, "a cut is missing");
     segment_reader_close(&reader);
@@ -331,8 +322,7 @@ bool segment_replay_run(const struct restore_plan *plan, struct archive_replay *
              SEGMENT_READ_RECORD &&
          (direct_keys_finish(&direct, m) || replay_report_error(replay, replay->dir->error));
     direct_keys_free(&direct);
-    if (ok && replay->has_skipped_locks) fputs("sennit: locks are not restored\n", stderr);
-    if (ok && replay->has_skipped_request_ids)
-        fputs("sennit: request ids are not restored\n", stderr);
+    if (ok && replay->has_skipped_locks) print_note("locks are not restored");
+    if (ok && replay->has_skipped_request_ids) print_note("request ids are not restored");
     return ok;
 }

@@ -9,6 +9,7 @@
 #include "base/minmax.h"
 #include "base/text.h"
 #include "libclient/job_mode.h"
+#include "libclient/reply_text.h"
 #include "mirror/diff/scanner.h"
 #include "mirror/feed/parse.h"
 
@@ -32,14 +33,12 @@ struct source_reader {
 static bool find_window_start(struct source_reader *r, const struct source_keyspace *k,
                               struct bytes stream, int64_t *from_ms)
 {
-    int64_t closed_ms;
-
     *from_ms = r->pacer->durable.to_ms;
     if (k->is_leaderless) return true;
     const struct resp_value *list = scanner_read(&r->scanner, stream, BYTES_OF("$"), NULL, 0);
-    if (list != NULL && parse_i64(row_get_text(value_array_at(list + 1, 1), "closed"), &closed_ms))
-        *from_ms = max_i64(*from_ms, closed_ms);
-    return list != NULL;
+    if (list == NULL) return false;
+    *from_ms = max_i64(*from_ms, row_parse_number(value_array_at(list + 1, 1), "closed"));
+    return true;
 }
 
 static bool read_entry(struct source_reader *r, struct source_keyspace *k, struct scan *scan)
@@ -80,7 +79,7 @@ static bool read_shard(struct source_reader *r, struct source_keyspace *k,
 static bool omits_stored_key(const struct source_reader *r, struct bytes omitted, const char *word,
                              const char *key)
 {
-    return omitted.len > 0 && memmem(omitted.at, omitted.len, word, strlen(word)) != NULL &&
+    return text_contains(omitted, word) &&
            cluster_recorder_stores_key(r->options, bytes_of_str(key));
 }
 
@@ -145,32 +144,28 @@ static bool is_foreign(struct source_reader *r, const char *policy)
 static bool is_followed(const struct source_reader *r, uint32_t keyspace,
                         const struct hmap *streams)
 {
-    const struct arg_list *selected = r->options->keyspaces;
     const struct manifest *m = &r->layout;
 
-    for (int i = 0; i < selected->n; i++)
-        if (strcmp(selected->items[i], m->keyspaces[keyspace].name) == 0) return true;
     for (uint32_t i = 0; i < m->n_shards; i++)
         if (m->shards[i].keyspace == keyspace && hmap_find(streams, m->shards[i].shard) != NULL)
             return true;
-    return selected->n == 0;
+    return arg_list_selects(r->options->keyspaces, bytes_of_str(m->keyspaces[keyspace].name));
 }
 
 static struct source_keyspace *add_keyspace(struct source_reader *r, uint32_t keyspace)
 {
     const struct manifest *m = &r->layout;
     struct source_digests *s = r->out;
-    uint64_t n_keys = 0, n_keys_total = 0;
+    uint64_t n_keys = 0;
 
-    for (uint32_t i = 0; i < m->n_shards; i++) {
-        n_keys_total += m->shards[i].n_keys;
+    for (uint32_t i = 0; i < m->n_shards; i++)
         if (m->shards[i].keyspace == keyspace) n_keys += m->shards[i].n_keys;
-    }
     struct source_keyspace *k = (void *)buf_extend(&s->keyspaces, sizeof *k);
     *k = (struct source_keyspace){.is_foreign = is_foreign(r, m->keyspaces[keyspace].policy),
                                   .windows = buf_new(s->mem)};
     memcpy(k->name, m->keyspaces[keyspace].name, sizeof k->name);
-    k->digests = key_digests_new(s->mem, bytes_of_str(k->name), n_keys, n_keys_total);
+    k->digests = key_digests_new(s->mem, bytes_of_str(k->name), n_keys,
+                                 manifest_sum_shards(m).n_keys);
     return k;
 }
 

@@ -401,7 +401,7 @@ static void on_problem(void *context, struct cluster_stream *stream, const char 
         snprintf(r->problem, sizeof r->problem, "keyspace %s: %s", stream->feed->keyspace, error);
     if (clock_ms() < r->print_due_ms) return;
     r->print_due_ms = clock_ms() + PRINT_INTERVAL_MS;
-    fprintf(stderr, "sennit: the backup is waiting: %s\n", r->problem);
+    print_note("the backup is waiting: %s", r->problem);
 }
 
 /* ---- cuts ---- */

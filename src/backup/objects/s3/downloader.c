@@ -3,7 +3,6 @@
 #include "backup/objects/s3/downloader.h"
 
 #include <pthread.h>
-#include <signal.h>
 #include <stdatomic.h>
 
 #include "host/os/memory.h"

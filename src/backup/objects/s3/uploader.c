@@ -3,7 +3,6 @@
 #include "backup/objects/s3/uploader.h"
 
 #include <pthread.h>
-#include <signal.h>
 #include <stdatomic.h>
 #include <stdio.h>
 #include <time.h>

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Converts between RFC 3339 texts and Unix times. */
-#include "backup/archive/timestamp.h"
+#include "libclient/output/timestamp.h"
 
 #include <ctype.h>
 #include <stdio.h>

@@ -11,7 +11,7 @@
 
 static const char *const names[] = {
 #define COMMAND(id, name, ...) name,
-#include "data/command.def"
+#include "data/commands/command.def"
 #undef COMMAND
 };
 enum { N_NAMES = sizeof names / sizeof *names };

@@ -10,7 +10,7 @@ Checks the layers of src/:
 - A header x_state.h is private to its module. Only the tests and the simulator include it too.
 - The folders of one module do not use each other in a cycle. A folder uses another if it includes
   a header there, or names a function or table that is defined there. A declaration in a lower
-  header therefore hides nothing.
+  header therefore hides nothing. The functions in TABLE_LOOKUPS are exempt.
 - The headers in REBUILD_PERCENT_MAX reach only a limited share of the C files.
 - Only the code of the modes tests which mode a keyspace or replica has.
 """
@@ -44,8 +44,11 @@ PURE_SYSTEM = {
 }
 
 USES_SHOWN_MAX = 5  # For each step of a cycle.
-# The modules whose folders form a cycle. Never add one. src/data/README.md explains its cycle.
-CYCLIC_MODULES = {"data", "sim"}
+# The modules whose folders form a cycle. Never add one.
+CYCLIC_MODULES = {"sim"}
+# The only functions that a lower folder may call. They return a row of a table that names the
+# functions of all folders of src/data, whose README.md explains why.
+TABLE_LOOKUPS = {"command_by_id", "command_find", "data_type_of"}
 
 # The share of the C files that a change to each header may rebuild.
 REBUILD_PERCENT_MAX = {
@@ -128,7 +131,7 @@ def check_includes(floor: dict[str, int], sources: list[Source]) -> Iterator[str
 def find_cycle(sources: list[Source]) -> list[str]:
     """Describes one cycle among the folders of a module's files. The list is empty if none."""
     folder_of_file = {source.name: source.folder for source in sources}
-    definer = {symbol: source for source in sources for symbol in source.exports}
+    definer = {symbol: source for source in sources for symbol in source.exports - TABLE_LOOKUPS}
     uses: dict[str, dict[str, list[str]]] = defaultdict(lambda: defaultdict(list))
     for source in sources:
         for number, _, target in source.includes:

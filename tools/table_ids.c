@@ -13,7 +13,7 @@ static const struct {
 #define COMMAND(id, name, arity, keys, eval, ...)                                                  \
     {"command_ids", "COMMAND_" #id ","},                                                           \
         {"command_evals", "void " #eval "(const struct command_call *call);"},
-#include "data/command.def"
+#include "data/commands/command.def"
 #define ERROR_CODE(name, ...) {"error_ids", "ERROR_" #name ","},
 #include "data/error_code.def"
 #define FLAG(id, ...) {"setting_ids", "SETTING_" #id ","},

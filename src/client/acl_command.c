@@ -176,7 +176,7 @@ void acl_command(struct server *s, struct client *c, const struct command *comma
     case COMMAND_##id:                                                                             \
         handler;                                                                                   \
         break;
-#include "data/command.def"
+#include "data/commands/command.def"
 #undef COMMAND
     default: check(false);
     }

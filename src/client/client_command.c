@@ -432,7 +432,7 @@ void session_client_command(struct server *s, struct client *c, const struct com
     case COMMAND_##id:                                                                             \
         handler;                                                                                   \
         return;
-#include "data/command.def"
+#include "data/commands/command.def"
 #undef COMMAND
     }
     check(false);

@@ -208,7 +208,7 @@ static void call_handler(struct server *s, struct client *c, const struct comman
     case COMMAND_##id:                                                                             \
         acl_command(s, c, command, args, n_args);                                                  \
         return;
-#include "data/command.def"
+#include "data/commands/command.def"
 #undef COMMAND
     }
     execute_admin_command(s, c, command, args, n_args);

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Defines the perfect hash function for command names. Only command.c and the build tool
+/* Defines the perfect hash function for command names. Only command_table.c and the build tool
  * tools/command_index.c use it. That tool searches for a seed without collisions and
  * writes command_index.inc. */
 #pragma once

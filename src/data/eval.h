@@ -43,6 +43,8 @@ enum error_code eval_try_reply_string(const struct command_call *call, struct by
 /* Replies with a string value. Returns false after replying with an error; the caller
  * must then emit no effects. */
 bool eval_reply_string(const struct command_call *call, struct bytes key, const struct item *item);
+/* Returns whether `bytes` more would make the reply longer than REPLY_BYTES_MAX. */
+bool eval_exceeds_reply_limit(const struct command_call *call, uint64_t bytes);
 /* Returns ERROR_NONE if the reply may grow by `bytes`, or the error for the size or
  * memory limit that would be exceeded. */
 enum error_code eval_check_reply_capacity(const struct command_call *call, uint64_t bytes);
@@ -78,6 +80,9 @@ void eval_persist_key(const struct command_call *call, struct bytes key, const s
 /* Emits an effect that repeats the current state, and so causes no keyspace event. MODE multi logs
  * such effects, because they win over concurrent writes. */
 void eval_emit_repetition(const struct command_call *call, const struct effect *e);
+/* Records the keyspace event `name`, if its `class` (enum event_flag) is enabled. */
+void event_append(struct event_collector *collector, uint32_t class, const char *name,
+                  struct bytes key);
 /* Returns the flag for the EXPIRE option NX, XX, GT or LT, or 0 for any other word. */
 unsigned eval_parse_expire_condition(struct bytes word);
 /* Returns whether the conditions in `flags` allow changing an expiry time from `old_ms` (0 for no

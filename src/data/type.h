@@ -2,22 +2,25 @@
 /* Defines struct data_type, the properties and operations of a data type. Code that handles keys of
  * any type uses this table instead of listing the types.
  *
- * Each type defines its table at the end of its own file, such as collection/hash.c, and type.c
- * lists the tables. Write a table without designators, so that the compiler reports a missing
- * entry (-Wmissing-field-initializers). */
+ * Each type defines its table in types/ or next to its commands, as collection/commands/hash.c
+ * does, and types/type_table.c lists the tables. Write a table without designators, so that the
+ * compiler reports a missing entry (-Wmissing-field-initializers). */
 #pragma once
 
-#include "data/rdb/dump.h"
+#include "data/item.h"
+#include "data/rdb_kind.h"
 
 struct backup_type;
 struct bitmap_versions;
 struct cell;
+struct collection;
 struct edit_reader;
 struct elements;
 struct feed_change;
 struct rdb_decoder;
 struct rdb_splitter;
 struct result_set;
+struct tree_element;
 struct visible_state;
 
 enum type_flag {

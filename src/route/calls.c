@@ -44,7 +44,7 @@ static const bool call_may_take_long[COMMAND_END] = {
 #define COMMAND(id_, name_, arity_, keys_, eval_, flags_, group_, since_, complexity_,   \
                 ...)                                                                     \
     [COMMAND_##id_] = sizeof(complexity_) != sizeof "O(1)",
-#include "data/command.def"
+#include "data/commands/command.def"
 #undef COMMAND
 };
 /* clang-format on */

@@ -6,8 +6,8 @@
 #include <stdlib.h>
 
 #include "base/check.h"
+#include "data/feed/json_feed.h"
 #include "data/json/compare.h"
-#include "data/json/json_feed.h"
 #include "data/json/stored/document.h"
 #include "data/json/stored/edit_effect.h"
 #include "data/json/text/writer.h"

@@ -36,6 +36,12 @@ def test_layered_tree_passes(tmp_path):
     assert (result.returncode, result.stdout) == (0, "")
 
 
+def test_lower_folder_may_call_a_table_lookup(tmp_path):
+    result = check(tmp_path, {"shard/mid/table.c": "int data_type_of(void)\n{\n}\n",
+                              "shard/other.c": "void other(void)\n{\n    data_type_of();\n}\n"})
+    assert (result.returncode, result.stdout) == (0, "")
+
+
 @pytest.mark.parametrize("name, text, expected", [
     ("shard/run.c", '#include "route/route.h"\n', "route is not below shard"),
     ("host/loop.c", '#include "shard/shard_state.h"\n', "it is private to shard"),

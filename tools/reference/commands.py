@@ -132,7 +132,7 @@ group_of = {row[0]: row[1] for row in rows("command")}
 named = {name for names, _ in rows("difference") for name in names.split()}
 assert named <= set(group_of), f"unknown commands: {named - set(group_of)}"
 assert set(group_of.values()) == set(GROUPS), "GROUPS must list every command group"
-print_page("Commands", "src/data/command.def and tools/reference/differences.def",
+print_page("Commands", "src/data/commands/command.def and tools/reference/differences.def",
            INTRODUCTION, *map(section, GROUPS), INTERNAL_INTRODUCTION,
            bullets(syntax(row) for row in commands if INTERNAL.match(row[0])),
            RESTRICTIONS, UNSUPPORTED,

@@ -26,7 +26,7 @@ DATA = "## Keys and values\n\n" + limits(
     ("Length of a member, list element, stream entry, or hash field with its value",
      size(ELEMENTS, "ELEMENT_VALUE_MAX")),
     ("Length of a member, list element, hash field or hash value in MODE multi",
-     size("data/multi/crdt_collection.h", "CRDT_COLLECTION_ELEMENT_MAX")),
+     size("data/collection/crdt_limit.h", "CRDT_COLLECTION_ELEMENT_MAX")),
     ("Elements of a collection in MODE paxos", count("data/item.h", "PAXOS_ELEMENTS_MAX")),
     ("Size of a collection in MODE paxos, with the key counted once per element",
      size("data/item.h", "PAXOS_COLLECTION_BYTES_MAX")),

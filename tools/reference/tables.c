@@ -52,7 +52,7 @@ static void print_commands(void)
 #define COMMAND(id, name, arity, keys, eval, flags, group, since, complexity, permission, logged,  \
                 ...)                                                                               \
     ROW("command", name, group, since, complexity, __VA_ARGS__);
-#include "data/command.def"
+#include "data/commands/command.def"
 #define DIFFERENCE(...) ROW("difference", __VA_ARGS__);
 #include "differences.def"
 #define ABSENT(...) ROW("absent", __VA_ARGS__);

@@ -73,7 +73,7 @@ void admin_execute_command(struct server *s, struct client_ctx *c, const struct 
     case COMMAND_##id:                                                                             \
         handler;                                                                                   \
         return;
-#include "data/command.def"
+#include "data/commands/command.def"
 #undef COMMAND
     }
     reply_errorf(r, "ERR '%s' is not supported by this server", command->name);

@@ -3,8 +3,8 @@
 #include "data/collection/batch.h"
 
 #include "data/collection/batch_root.h"
+#include "data/collection/chunks.h"
 #include "data/collection/hash_order.h"
-#include "data/string/chunks.h"
 #include "data/type.h"
 
 bool batch_next_put(const struct effect *batch, struct cursor *in, struct effect *out)

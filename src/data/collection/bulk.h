@@ -82,8 +82,6 @@ struct sort_item *result_set_sort(const struct result_set *g, bool by_score);
  * nothing changed, if the collection exceeds a limit. */
 MUST_USE enum error_code bulk_store(const struct result_set *g, struct bytes key,
                                     enum item_type type);
-/* Calls bulk_store(), and replies with the number of elements or with the error. */
-void bulk_store_and_reply(const struct result_set *g, struct bytes key, enum item_type type);
 /* Replaces `to` with a copy of the collection `from`, without a TTL. Returns false after
  * replying with an error. */
 bool bulk_copy_collection(const struct command_call *call, struct bytes from, struct bytes to,

@@ -5,8 +5,7 @@
 #include "base/mutation.h"
 #include "data/collection/bulk.h"
 #include "data/collection/hash_order.h"
-#include "data/collection/zset.h"
-#include "data/rdb/txdump.h"
+#include "data/collection/ordered_walk.h"
 #include "data/type.h"
 
 enum {
@@ -308,32 +307,6 @@ enum error_code bulk_store(const struct result_set *g, struct bytes key, enum it
     emit_batch(&t);
     buf_free(&t.batch);
     return ERROR_NONE;
-}
-
-/* Replies with the elements as a DUMP payload, for a cross-shard transaction. */
-static void reply_dump_payload(const struct result_set *g, enum item_type type)
-{
-    struct cursor in = cursor_of(buf_bytes(&g->encoded));
-    struct buf all = eval_scratch_buf(g->call);
-    struct bytes key, value;
-
-    while (get_blob(&in, &key) && get_blob(&in, &value)) {
-        eval_count_element(g->call);
-        if (type == ITEM_ZSET)
-            zset_append_txresult_member(&all, tree_key_member(key), score_decode(value.at));
-        else
-            buf_put_blob(&all, type == ITEM_LIST ? value : tree_key_member(key));
-    }
-    txresult_reply(g->call, type, buf_bytes(&all));
-    buf_free(&all);
-}
-
-void bulk_store_and_reply(const struct result_set *g, struct bytes key, enum item_type type)
-{
-    if (g->call->dumps_result && g->error == ERROR_NONE)
-        reply_dump_payload(g, type);
-    else if (eval_require_ok(g->call, bulk_store(g, key, type)))
-        reply_int(g->call->reply, (int64_t)g->n);
 }
 
 /* ---- Copying ---- */

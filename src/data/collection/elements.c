@@ -376,6 +376,32 @@ bool elements_remove(struct elements *e, struct bytes name)
     return true;
 }
 
+static uint64_t list_key_number(struct bytes key)
+{
+    check(key.len >= LIST_KEY_BYTES && key.at[0] == PART_LIST);
+    return load_u64be(key.at + 1);
+}
+
+uint64_t list_number_for_push(const struct elements *e, bool left)
+{
+    struct tree_iter w;
+    struct tree_element element;
+    uint64_t number = LIST_POSITION_INITIAL;
+
+    tree_seek_rank(&w, &e->c.tree, left ? 0 : elements_count(e));
+    if (left ? tree_next(&w, &element) : tree_prev(&w, &element))
+        number = left ? list_key_number(element.key) - 1 : list_key_number(element.key) + 1;
+    tree_iter_close(&w);
+    return number;
+}
+
+void list_push(struct elements *e, bool left, struct bytes value)
+{
+    uint8_t key[LIST_KEY_BYTES];
+
+    elements_put_tree_key(e, tree_key_for_list_position(key, list_number_for_push(e, left)), value);
+}
+
 void rank_spans_add(struct buf *spans, struct rank_span span)
 {
     const struct rank_spans known = rank_spans_of(spans);

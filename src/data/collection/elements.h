@@ -166,6 +166,11 @@ struct tree_element elements_advance_to_rank(const struct elements *e, struct tr
 /* Sets the element whose key in the collection's tree (not a Redis key) is `key`, and
  * creates the collection if needed. */
 void elements_put_tree_key(struct elements *e, struct bytes key, struct bytes value);
+/* Returns the position number for a new list element before the first element (if `left`) or after
+ * the last element. */
+uint64_t list_number_for_push(const struct elements *e, bool left);
+/* Adds an element at the left or right end of a list. */
+void list_push(struct elements *e, bool left, struct bytes value);
 /* Removes the element with the tree key `key`. It must not be the only element of a hash,
  * set, sorted set or list. */
 void elements_remove_tree_key(struct elements *e, struct bytes key);

@@ -4,8 +4,8 @@
 
 #include "base/hash.h"
 #include "base/minmax.h"
+#include "data/collection/chunks.h"
 #include "data/item.h"
-#include "data/string/chunks.h"
 
 enum {
     KEY_HASH_BITS = 48, /* See struct key_position. */

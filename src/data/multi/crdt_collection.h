@@ -65,10 +65,7 @@
 
 #include "crdt/bulk_write.h"
 #include "data/collection/collection.h"
-
-/* Maximum size of an element's name or value in bytes. Every replica may write the element concurrently,
- * and all those versions must fit in one stored value (a cell). */
-enum { CRDT_COLLECTION_ELEMENT_MAX = 8 << 20 };
+#include "data/collection/crdt_limit.h"
 
 /* The replication metadata that marks a stored key as a CRDT collection (a hash, set,
  * sorted set or list in MODE multi). A MODE multi string cannot be mistaken for a

@@ -21,9 +21,9 @@
  * elements of a collection, and duplicate keys are not detected. */
 #pragma once
 
-#include "data/collection/size_estimate.h"
 #include "data/rdb/dump.h"
 #include "data/rdb/module.h"
+#include "data/rdb/size_estimate.h"
 #include "data/stream/stream_tree.h"
 
 enum {

@@ -2,8 +2,42 @@
 /* Implements TXDUMP, TXSIZE, TXFILTER and TXRESULT. See txdump.h. */
 #include "data/rdb/txdump.h"
 
-#include "data/collection/zset.h"
+#include "data/collection/bulk.h"
 #include "data/rdb/decoder.h"
+
+/* ---- Payloads ---- */
+
+static bool next_result_element(struct cursor *in, enum item_type type, struct bytes *element,
+                                struct bytes *score)
+{
+    return get_blob(in, element) && get_bytes(in, type == ITEM_ZSET ? sizeof(double) : 0, score);
+}
+
+/* Replies with a payload of a list, set or sorted set, or with null if `all` is empty.
+ * `all` holds each element as a length-prefixed string. In a sorted set, the score
+ * follows each member as a double. */
+static void txresult_reply(const struct command_call *call, enum item_type type, struct bytes all)
+{
+    struct buf payload = eval_scratch_buf(call);
+    struct bytes element, score;
+    uint64_t n = 0;
+
+    if (all.len == 0) {
+        reply_null(call->reply);
+        return;
+    }
+    for (struct cursor in = cursor_of(all); next_result_element(&in, type, &element, &score);)
+        n++;
+    dump_put_type(&payload, type);
+    dump_put_length(&payload, n);
+    for (struct cursor in = cursor_of(all); next_result_element(&in, type, &element, &score);) {
+        eval_count_element(call);
+        dump_put_string(&payload, element);
+        buf_put(&payload, score.at, score.len);
+    }
+    dump_reply_payload(call, &payload, (enum rdb_kind)payload.at[0]);
+    buf_free(&payload);
+}
 
 /* ---- TXDUMP ---- */
 
@@ -81,6 +115,13 @@ void eval_txsize(const struct command_call *call)
     reply_int(call->reply, size_class);
 }
 
+/* Appends a member and its score to `all`, in the format of txresult_reply(). */
+static void append_member_and_score(struct buf *all, struct bytes member, double score)
+{
+    buf_put_blob(all, member);
+    buf_put(all, &score, sizeof score);
+}
+
 /* Appends `member` to `all`, in the format of txresult_reply(), if `e` has the member. */
 static void append_member_if_present(struct elements *e, struct bytes member, struct buf *all)
 {
@@ -89,7 +130,7 @@ static void append_member_if_present(struct elements *e, struct bytes member, st
 
     if (e->type == ITEM_SET && elements_find(e, member, &element)) buf_put_blob(all, member);
     if (e->type == ITEM_ZSET && elements_find_score(e, member, &score))
-        zset_append_txresult_member(all, member, score);
+        append_member_and_score(all, member, score);
 }
 
 /* Calls append_member_if_present() for each member in the payload of a set or sorted set. A payload
@@ -118,7 +159,7 @@ static void append_first_member(const struct elements *e, struct buf *all)
     if (e->type == ITEM_SET)
         buf_put_blob(all, tree_key_member(element.key));
     else
-        zset_append_txresult_member(all, tree_key_member(element.key), tree_key_score(element.key));
+        append_member_and_score(all, tree_key_member(element.key), tree_key_score(element.key));
     tree_iter_close(&w);
 }
 
@@ -148,33 +189,30 @@ void eval_txfilter(const struct command_call *call)
 
 /* ---- TXRESULT ---- */
 
-static bool next_result_element(struct cursor *in, enum item_type type, struct bytes *element,
-                                struct bytes *score)
+/* Replies with the elements as a DUMP payload, for a cross-shard transaction. */
+static void reply_dump_payload(const struct result_set *g, enum item_type type)
 {
-    return get_blob(in, element) && get_bytes(in, type == ITEM_ZSET ? sizeof(double) : 0, score);
+    struct cursor in = cursor_of(buf_bytes(&g->encoded));
+    struct buf all = eval_scratch_buf(g->call);
+    struct bytes key, value;
+
+    while (get_blob(&in, &key) && get_blob(&in, &value)) {
+        eval_count_element(g->call);
+        if (type == ITEM_ZSET)
+            append_member_and_score(&all, tree_key_member(key), score_decode(value.at));
+        else
+            buf_put_blob(&all, type == ITEM_LIST ? value : tree_key_member(key));
+    }
+    txresult_reply(g->call, type, buf_bytes(&all));
+    buf_free(&all);
 }
 
-void txresult_reply(const struct command_call *call, enum item_type type, struct bytes all)
+void store_result_and_reply(const struct result_set *g, struct bytes key, enum item_type type)
 {
-    struct buf payload = eval_scratch_buf(call);
-    struct bytes element, score;
-    uint64_t n = 0;
-
-    if (all.len == 0) {
-        reply_null(call->reply);
-        return;
-    }
-    for (struct cursor in = cursor_of(all); next_result_element(&in, type, &element, &score);)
-        n++;
-    dump_put_type(&payload, type);
-    dump_put_length(&payload, n);
-    for (struct cursor in = cursor_of(all); next_result_element(&in, type, &element, &score);) {
-        eval_count_element(call);
-        dump_put_string(&payload, element);
-        buf_put(&payload, score.at, score.len);
-    }
-    dump_reply_payload(call, &payload, (enum rdb_kind)payload.at[0]);
-    buf_free(&payload);
+    if (g->call->dumps_result && g->error == ERROR_NONE)
+        reply_dump_payload(g, type);
+    else if (eval_require_ok(g->call, bulk_store(g, key, type)))
+        reply_int(g->call->reply, (int64_t)g->n);
 }
 
 bool txresult_supports(const struct command *c)

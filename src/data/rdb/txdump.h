@@ -15,6 +15,8 @@
 #include "data/command.h"
 #include "data/rdb/dump.h"
 
+struct result_set;
+
 enum {
     TXSIZE_SMALL = 1024,
     TXSIZE_OTHER_TYPE = 64, /* The size class of a key that has any other type. */
@@ -32,7 +34,6 @@ uint32_t txresult_destination_arg(const struct command *c, const struct bytes *a
 /* Appends the footer to a payload, and replies with the payload or with an error. */
 void dump_reply_payload(const struct command_call *call, struct buf *payload,
                         enum rdb_kind footer_kind);
-/* Replies with a payload of a list, set or sorted set, or with null if `all` is empty.
- * `all` holds each element as a length-prefixed string. In a sorted set, the score
- * follows each member as a double. */
-void txresult_reply(const struct command_call *call, enum item_type type, struct bytes all);
+/* Calls bulk_store(), and replies with the number of elements or with the error. In a call that
+ * TXRESULT has made, only replies with the elements as a payload. */
+void store_result_and_reply(const struct result_set *g, struct bytes key, enum item_type type);

@@ -5,7 +5,7 @@
 #include "data/usage/usage.h"
 
 #include "data/collection/bulk.h"
-#include "data/multi/crdt_collection.h"
+#include "data/collection/crdt_limit.h"
 
 bool stream_open(struct stream *s, const struct command_call *call, struct bytes key)
 {

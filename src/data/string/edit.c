@@ -5,8 +5,8 @@
 
 #include "base/minmax.h"
 #include "base/mutation.h"
+#include "data/collection/chunks.h"
 #include "data/collection/elements.h"
-#include "data/string/chunks.h"
 
 enum {
     /* Bytes that are written to a chunked string need memory three times: in the log

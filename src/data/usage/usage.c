@@ -7,6 +7,7 @@
 #include "base/coroutine.h"
 #include "base/hash.h"
 #include "base/minmax.h"
+#include "data/eval.h"
 
 static uint64_t entry_id(uint32_t keyspace, enum command_id command, enum usage_kind kind,
                          struct bytes script)
@@ -93,4 +94,10 @@ void usage_table_remove(struct usage_table *table, uint32_t keyspace)
             mem_free(kept.mem, value, sizeof(struct usage_entry));
     hmap_free(&table->entries);
     table->entries = kept;
+}
+
+bool eval_check_set_if_absent(const struct command_call *call)
+{
+    usage_record(call->usage, call->command->id, USAGE_SET_IF_ABSENT);
+    return !call->strict || eval_fail(call, ERROR_STRICT);
 }

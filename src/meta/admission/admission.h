@@ -15,7 +15,7 @@
  *    admission_free(&a); */
 #pragma once
 
-#include "data/collection/size_estimate.h"
+#include "data/rdb/size_estimate.h"
 #include "meta/policy.h"
 
 /* ---- one key ---- */

@@ -5,6 +5,7 @@
 #include "data/json/rdb/rdb.h"
 #include "data/json/stored/document.h"
 #include "data/json/text/writer.h"
+#include "data/rdb/dump.h"
 #include "data/rdb/module.h"
 
 static struct buf *page_slot(struct export_json *j, uint64_t number)

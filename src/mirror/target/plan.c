@@ -5,7 +5,7 @@
 #include "base/hash.h"
 #include "base/minmax.h"
 #include "data/collection/batch.h"
-#include "data/string/chunks.h"
+#include "data/collection/chunks.h"
 
 enum { UNCHUNKED_STRING_BYTES_MAX = 2 << 20 };
 
@@ -134,7 +134,7 @@ static void add_large_string(struct buf *plan, const struct operation *entry,
 }
 
 /* Returns whether the target accepts a piece that ends between two effects. A collection must then
- * have an element, and the two indexes of a sorted set must agree (data/mirror_effects.c). */
+ * have an element, and the two indexes of a sorted set must agree (data/run/mirror_effects.c). */
 static bool may_divide(const struct operation *entry, const struct effect *previous,
                        const struct effect *next)
 {

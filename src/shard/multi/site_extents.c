@@ -16,7 +16,7 @@
 #include "base/minmax.h"
 #include "base/mutation.h"
 #include "crdt/edits.h"
-#include "data/string/chunks.h"
+#include "data/collection/chunks.h"
 #include "data/string/edit.h"
 #include "shard/multi/site_private_extents.h"
 

@@ -16,12 +16,12 @@
  * stores its number of elements but not its bytes. To avoid adding up the bytes at every
  * write, the acceptor remembers an upper bound for recently written keys.
  *
- * A long string in chunks (data/string/chunks.h) is replicated and transferred in the same
+ * A long string in chunks (data/collection/chunks.h) is replicated and transferred in the same
  * way. Only the limit of all strings applies to its size. */
 #include "base/hash.h"
+#include "data/collection/chunks.h"
 #include "data/collection/hash_order.h"
 #include "data/collection/ordered_walk.h"
-#include "data/string/chunks.h"
 #include "data/type.h"
 #include "shard/paxos/acceptor.h"
 

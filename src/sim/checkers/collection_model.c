@@ -6,8 +6,8 @@
 #include <stdio.h>
 
 #include "base/check.h"
+#include "data/collection/chunks.h"
 #include "data/error_code.h"
-#include "data/string/chunks.h"
 #include "data/string/edit.h"
 #include "tree/tree.h"
 

@@ -3,11 +3,11 @@
 #include "store/readers/export_effects.h"
 
 #include "base/check.h"
+#include "data/collection/chunks.h"
 #include "data/collection/hash_order.h"
 #include "data/collection/ordered_walk.h"
 #include "data/multi/siblings.h"
 #include "data/stream/stream_tree.h"
-#include "data/string/chunks.h"
 #include "data/type.h"
 
 /* Adjacent chunks of a long string are joined into effects of about this size. */

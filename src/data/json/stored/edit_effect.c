@@ -5,8 +5,8 @@
 #include "base/sort.h"
 #include "data/collection/batch.h"
 #include "data/collection/bulk.h"
+#include "data/collection/crdt_limit.h"
 #include "data/json/walk.h"
-#include "data/multi/crdt_collection.h"
 
 /* ---- Encoding ---- */
 

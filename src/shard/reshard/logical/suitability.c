@@ -3,9 +3,9 @@
 #include "shard/reshard/logical/suitability.h"
 
 #include "base/minmax.h"
+#include "data/collection/chunks.h"
 #include "data/multi/siblings.h"
 #include "data/stream/stream_tree.h"
-#include "data/string/chunks.h"
 #include "meta/record.h"
 #include "meta/reshard.h"
 #include "shard/multi/site_json.h"

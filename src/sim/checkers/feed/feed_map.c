@@ -9,6 +9,7 @@
 
 #include "base/hash.h"
 #include "base/hex.h"
+#include "data/collection/chunks.h"
 #include "data/collection/field_ttl.h"
 #include "data/json/path/path.h"
 #include "data/json/stored/document.h"
@@ -16,7 +17,6 @@
 #include "data/json/text/writer.h"
 #include "data/json/walk.h"
 #include "data/stream/stream_tree.h"
-#include "data/string/chunks.h"
 #include "sim/workloads/feed/feed_reply.h"
 #include "sim/workloads/feed/json_reader.h"
 

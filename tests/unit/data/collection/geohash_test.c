@@ -4,7 +4,7 @@
 #include "unit.h"
 
 #include "base/prng.h"
-#include "data/collection/geohash.h"
+#include "data/collection/commands/geohash.h"
 
 static double random_between(struct prng *prng, double low, double high)
 {

@@ -2,9 +2,9 @@
 /* Tests which differences the two hashes ignore, the selection of runs, and the budget. */
 #include "unit.h"
 
+#include "data/collection/chunks.h"
 #include "data/collection/collection.h"
 #include "data/feed/hasher.h"
-#include "data/string/chunks.h"
 #include "mem_test_alloc.h"
 
 static struct mem mem;

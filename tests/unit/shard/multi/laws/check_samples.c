@@ -11,7 +11,7 @@ static const struct {
     uint64_t flags;
 } commands[] = {
 #define COMMAND(id, name, arity, keys, eval, flags, ...) {name, flags},
-#include "data/command.def"
+#include "data/commands/command.def"
 };
 
 static const struct {

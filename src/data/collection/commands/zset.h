@@ -33,8 +33,6 @@ bool zset_lex_range_contains(struct bytes low, struct bytes high, struct bytes m
 /* Adds a member and its score to a command's result. `key` is a scratch buffer. Returns
  * false if the result has exceeded a limit. */
 bool zset_add_to_result(struct result_set *g, struct buf *key, struct bytes member, double score);
-/* Appends a member and its score to `all`, in the format of txresult_reply(). */
-void zset_append_txresult_member(struct buf *all, struct bytes member, double score);
 /* Returns whether Redis leaves the members of this valid BYLEX range undefined, because the scores
  * of the set differ. */
 bool zset_lex_range_is_undefined(const struct elements *set, struct bytes low, struct bytes high);

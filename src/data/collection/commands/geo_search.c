@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Implements GEOSEARCH, GEORADIUS and their variants. A search examines only the members
  * in a few geohash cells that cover the area (geohash.h). */
-#include "data/collection/geo.h"
+#include "data/collection/commands/geo.h"
+#include "data/rdb/txdump.h"
 
 enum geo_option {
     WITHDIST = 0,
@@ -305,7 +306,7 @@ static void store_hits(const struct geo_search *s)
         const struct bytes name = hit_at(s, i, &hit);
         zset_add_to_result(&g, &key, name, s->has_option[STOREDIST] ? hit.distance : hit.score);
     }
-    bulk_store_and_reply(&g, s->call->args[s->destination_arg], ITEM_ZSET);
+    store_result_and_reply(&g, s->call->args[s->destination_arg], ITEM_ZSET);
     buf_free(&g.encoded);
     buf_free(&key);
 }

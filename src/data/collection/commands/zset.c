@@ -3,7 +3,7 @@
  * order, and a span (struct rank_span) is a range of consecutive ranks. Every range argument
  * is first converted to spans, which are then read or removed. Only a BYLEX range over
  * unequal scores has more than one span. */
-#include "data/collection/zset.h"
+#include "data/collection/commands/zset.h"
 
 #include <math.h>
 
@@ -12,6 +12,7 @@
 #include "data/feed/change.h"
 #include "data/multi/merged.h"
 #include "data/number.h"
+#include "data/rdb/txdump.h"
 #include "data/type.h"
 
 bool zset_open(struct elements *e, const struct command_call *call)
@@ -533,7 +534,7 @@ static void store_spans(const struct elements *e, struct rank_spans spans)
         }
         tree_iter_close(&w);
     }
-    bulk_store_and_reply(&g, call->args[1], ITEM_ZSET);
+    store_result_and_reply(&g, call->args[1], ITEM_ZSET);
     buf_free(&g.encoded);
     buf_free(&key);
 }

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Implements the set commands. */
 #include "data/collection/bulk.h"
+#include "data/rdb/txdump.h"
 #include "data/type.h"
 
 static const struct bytes no_value = {NULL, 0};
@@ -305,7 +306,7 @@ void eval_set_operation(const struct command_call *call)
     compute_set_operation(&s, op, UINT64_MAX, &g);
     close_input_sets(&s);
     if (stores)
-        bulk_store_and_reply(&g, call->args[1], ITEM_SET);
+        store_result_and_reply(&g, call->args[1], ITEM_SET);
     else
         reply_members(&g);
     buf_free(&g.encoded);

@@ -2,7 +2,7 @@
 /* Implements HGETEX, HSETEX and HGETDEL, which read or write hash fields and change their
  * TTLs in one step. As in Redis 8, the options of HGETEX and HSETEX may come before or
  * after the fields. */
-#include "data/collection/hash_ex.h"
+#include "data/collection/commands/hash_ex.h"
 
 #include "base/check.h"
 #include "base/text.h"

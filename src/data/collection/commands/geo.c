@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Implements GEOADD, GEOPOS, GEOHASH and GEODIST. A position is stored as the score of a
  * sorted set member (geohash.h). */
-#include "data/collection/geo.h"
+#include "data/collection/commands/geo.h"
 
 #include <stdio.h>
 

@@ -6,9 +6,10 @@
  * sort weight. A function in this file that fails replies with the error before it
  * returns false. */
 #include "data/caller.h"
-#include "data/collection/zset.h"
-#include "data/multi/crdt_collection.h"
+#include "data/collection/commands/zset.h"
+#include "data/collection/crdt_limit.h"
 #include "data/number.h"
+#include "data/rdb/txdump.h"
 
 enum sort_option { ASC = 0, DESC, ALPHA, LIMIT, BY, GET, STORE, OPTIONS };
 
@@ -427,7 +428,7 @@ static void store_sort_results(const struct sort_state *s, const struct sort_str
         tree_key_append_list_position(&key, LIST_POSITION_INITIAL + i);
         result_set_add(&g, buf_bytes(&key), sort_string_bytes(s, results[i]));
     }
-    bulk_store_and_reply(&g, call->args[s->store_arg], ITEM_LIST);
+    store_result_and_reply(&g, call->args[s->store_arg], ITEM_LIST);
     buf_free(&g.encoded);
     buf_free(&key);
 }

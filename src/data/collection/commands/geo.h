@@ -2,8 +2,8 @@
 /* Declares the helpers that geo.c and geo_search.c share. Private to src/data. */
 #pragma once
 
-#include "data/collection/geohash.h"
-#include "data/collection/zset.h"
+#include "data/collection/commands/geohash.h"
+#include "data/collection/commands/zset.h"
 
 /* Parses a longitude and latitude starting at argument `at`. Returns false after replying
  * with an error. */

@@ -5,7 +5,7 @@
  * 8-byte number that is one less than the first element's or one more than the last element's.
  * LINSERT uses a sort key between two neighbours, which always exists because a sort key can be
  * longer than 8 bytes. MODE multi chooses that sort key differently (multi/list_position.h). */
-#include "data/collection/list.h"
+#include "data/collection/commands/list.h"
 
 #include "base/check.h"
 #include "base/hex.h"
@@ -33,27 +33,6 @@ enum {
 };
 
 /* ---- Sort keys ---- */
-
-static uint64_t sort_key_number(struct bytes key)
-{
-    check(key.len >= 1 + NUMBER_BYTES && key.at[0] == PART_LIST);
-    return load_u64be(key.at + 1);
-}
-
-/* Returns the number for a new element before the first element (if `left`) or after the last
- * element. */
-static uint64_t number_for_push(const struct elements *e, bool left)
-{
-    struct tree_iter w;
-    struct tree_element element;
-    uint64_t number = LIST_POSITION_INITIAL;
-
-    tree_seek_rank(&w, &e->c.tree, left ? 0 : elements_count(e));
-    if (left ? tree_next(&w, &element) : tree_prev(&w, &element))
-        number = left ? sort_key_number(element.key) - 1 : sort_key_number(element.key) + 1;
-    tree_iter_close(&w);
-    return number;
-}
 
 /* Writes a sort key that lies between the sort keys `low` and `high`. The result is their common
  * prefix plus a byte midway between their next bytes. Where no byte fits between them, the byte of
@@ -90,13 +69,6 @@ static bool list_index_to_rank(const struct elements *e, int64_t index, uint64_t
     if (index < 0 || index >= count) return false;
     *rank = (uint64_t)index;
     return true;
-}
-
-void list_push(struct elements *e, bool left, struct bytes value)
-{
-    uint8_t key[LIST_KEY_BYTES];
-
-    elements_put_tree_key(e, tree_key_for_list_position(key, number_for_push(e, left)), value);
 }
 
 /* Opens the list named by argument `at`. Returns false after replying with an error. */
@@ -401,7 +373,7 @@ static void make_sort_key_for_gap(const struct elements *e, uint64_t from, uint6
 
     if (from == 0 || to == elements_count(e)) {
         out->len = 0;
-        tree_key_append_list_position(out, number_for_push(e, from == 0));
+        tree_key_append_list_position(out, list_number_for_push(e, from == 0));
         return;
     }
     buf_set(&low, elements_at_rank(e, from - 1, &w).key);

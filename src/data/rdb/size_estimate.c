@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Adds up the layouts of tree/page.h, collection.h and multi/crdt_collection.h. */
-#include "data/collection/size_estimate.h"
+#include "data/rdb/size_estimate.h"
 
 #include <string.h>
 

@@ -7,7 +7,7 @@
  * members in the range, in the order of the set, because ZREMRANGEBYLEX must not delete
  * any other. */
 #include "base/check.h"
-#include "data/collection/zset.h"
+#include "data/collection/commands/zset.h"
 
 /* After this many consecutive members with the same score, a tree search is cheaper than
  * comparing the remaining ones individually. */

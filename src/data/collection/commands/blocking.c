@@ -3,8 +3,8 @@
  * pops, and undoes a pop. */
 #include "data/collection/blocking.h"
 
-#include "data/collection/list.h"
-#include "data/collection/zset.h"
+#include "data/collection/commands/list.h"
+#include "data/collection/commands/zset.h"
 #include "data/number.h"
 #include "data/stream/stream.h"
 

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Declares the TTL option of HGETEX and HSETEX. event.c uses the option to select the
+/* Declares the TTL option of HGETEX and HSETEX. event_rules.c uses the option to select the
  * keyspace events of those commands. */
 #pragma once
 

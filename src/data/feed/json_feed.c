@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Reports JSON documents in the change feed. See json_feed.h. */
-#include "data/json/json_feed.h"
+#include "data/feed/json_feed.h"
 
 #include "data/collection/elements.h"
 #include "data/feed/change.h"

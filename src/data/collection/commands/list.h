@@ -1,12 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Declares the list operations that list.c shares with the blocking commands, SORT and
- * RESTORE. Private to src/data. */
+/* Declares the list operations that list.c shares with the blocking commands. Private to
+ * src/data. */
 #pragma once
 
 #include "data/collection/elements.h"
 
-/* Adds an element at the left or right end. */
-void list_push(struct elements *e, bool left, struct bytes value);
 /* Pops up to `n` elements and replies with them as an array. If the reply would be too
  * large, replies with an error, pops nothing and returns false. */
 bool list_pop_and_reply(struct elements *e, bool left, uint64_t n);

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Defines the operations of the JSON type (type.h). */
 #include "data/collection/bulk.h"
+#include "data/feed/json_feed.h"
 #include "data/json/commands/request.h"
-#include "data/json/json_feed.h"
 #include "data/json/rdb/rdb.h"
 #include "data/multi/crdt_json.h"
 

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Reads and writes byte ranges of a long string that is stored as a tree of chunks. */
-#include "data/string/chunks.h"
+#include "data/collection/chunks.h"
 
 static_assert((int)CHUNK_BYTES < (int)TREE_EXTERNAL_BYTES_MIN,
               "a chunk must be stored inside its tree page");

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Converts between positions and scores, computes distances, and finds the score ranges
  * that cover an area. */
-#include "data/collection/geohash.h"
+#include "data/collection/commands/geohash.h"
 
 #include <math.h>
 #include <stdlib.h>

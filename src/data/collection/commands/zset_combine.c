@@ -4,7 +4,8 @@
 #include <math.h>
 
 #include "base/check.h"
-#include "data/collection/zset.h"
+#include "data/collection/commands/zset.h"
+#include "data/rdb/txdump.h"
 
 enum aggregate { AGGREGATE_SUM = 0, AGGREGATE_MIN, AGGREGATE_MAX, AGGREGATE_END };
 enum zset_operation { ZSET_OP_UNION, ZSET_OP_INTER, ZSET_OP_DIFF };
@@ -25,12 +26,6 @@ struct zset_combiner {
 };
 
 /* ---- Result buffers ---- */
-
-void zset_append_txresult_member(struct buf *all, struct bytes member, double score)
-{
-    buf_put_blob(all, member);
-    buf_put(all, &score, sizeof score);
-}
 
 bool zset_add_to_result(struct result_set *g, struct buf *key, struct bytes member, double score)
 {
@@ -286,7 +281,7 @@ void eval_zcombine(const struct command_call *call)
     if (error != ERROR_NONE)
         eval_reply_error(call, error);
     else if (stores)
-        bulk_store_and_reply(&g, call->args[1], ITEM_ZSET);
+        store_result_and_reply(&g, call->args[1], ITEM_ZSET);
     else
         reply_sorted_result(&j, &g);
     buf_free(&g.encoded);

@@ -660,9 +660,11 @@ static size_t run_commands(struct server *s, struct client *c, struct bytes inpu
 
     memory->pushed_bytes = 0;
     c->next_command_bytes = 0;
-    for (uint32_t n = 0; at < input.len && may_parse(c); n++) {
-        if (n == ITERATION_COMMANDS_MAX || at >= ITERATION_BYTES_MAX ||
-            (n > 0 && scripts_must_yield(s->scripts))) {
+    if (c->parsed_at_iteration != s->stats.iterations) c->n_parsed = 0;
+    c->parsed_at_iteration = s->stats.iterations;
+    for (; at < input.len && may_parse(c); c->n_parsed++) {
+        if (c->n_parsed == ITERATION_COMMANDS_MAX || at >= ITERATION_BYTES_MAX ||
+            (at > 0 && scripts_must_yield(s->scripts))) {
             client_schedule_parse(s, &c->client_ctx);
             break;
         }
@@ -713,7 +715,7 @@ static size_t run_commands(struct server *s, struct client *c, struct bytes inpu
         if (UNLIKELY(c->client_ctx.awaits_command)) wide_read_on_start(s, c);
         if (UNLIKELY(s->replica_budget.delays_requests) && command != NULL &&
             replica_budget_delays_command(&s->replica_budget, command->id))
-            n = ITERATION_COMMANDS_MAX - 1;
+            c->n_parsed = ITERATION_COMMANDS_MAX - 1;
         if (UNLIKELY(memory->pushed_bytes > 0)) pacing_charge_publisher(s, c);
         if (UNLIKELY(exceeds_backpressure_limits(s, c, 2)) ||
             (UNLIKELY(memory->total_bytes > memory->limit_bytes / 2) &&

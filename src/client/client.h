@@ -85,6 +85,9 @@ struct client {
     const char *close_reason;
     /* The size of the next command as far as it is known, if the command has not started. */
     size_t next_command_bytes;
+    /* The last event loop iteration in which commands were parsed, and their number. */
+    uint64_t parsed_at_iteration;
+    uint32_t n_parsed;
     struct input_grant input_grant;
     struct large_command_progress *large; /* The next command if it is large, else NULL. */
     /* Since when the next command, which spans shards, has waited for memory. */

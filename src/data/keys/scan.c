@@ -110,6 +110,7 @@ static void scan_and_reply(const struct command_call *call, uint64_t from,
             break;
         }
         if (w.is_paused) continue;
+        coroutine_add_work(found_buf.mem, WORK_PER_STEP / 2);
         last = cursor;
         if (!may_return_key(call, key, &glob.steps)) {
             hidden++;

@@ -206,6 +206,7 @@ void eval_bitfield(const struct command_call *call)
 
     for (uint32_t at = 2; at < call->n_args && error == ERROR_NONE;) {
         error = parse_bitfield_op(call, &at, &s);
+        eval_count_element(call);
         if (s.kind == OP_OVERFLOW) continue;
         update_write_extent(&r, &s);
         n++;
@@ -219,6 +220,7 @@ void eval_bitfield(const struct command_call *call)
     s.overflow = OVERFLOW_WRAP;
     for (uint32_t at = 2; at < call->n_args;) {
         check(parse_bitfield_op(call, &at, &s) == ERROR_NONE);
+        eval_count_element(call);
         if (s.kind != OP_OVERFLOW && !execute_op_on_key(&r, &s)) return;
     }
     if (r.is_editing) string_edit_end(&r.edit);

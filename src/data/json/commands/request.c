@@ -203,9 +203,11 @@ bool json_request_commit(struct json_request *q)
 
 bool json_input_parse(struct json_request *q, struct json_input *in, struct bytes text)
 {
+    enum { WORK_PER_INPUT = 8 };
     struct json_error error;
 
     eval_charge_script_work(q->call, text.len);
+    coroutine_charge(q->mem, WORK_PER_INPUT);
     if (!json_parse(&in->value, text, q->mem, &error)) return fail_on_input(q, &error);
     in->size = json_measure(&in->value.source, &in->value.root, q->mem);
     in->text = text;

@@ -29,7 +29,7 @@ int batch_mark_for_sweep(const struct engine_batch *b, uint32_t gen, enum gen_st
     struct engine_key key;
     uint8_t value[GEN_ENTRY_BYTES];
 
-    engine_key_for_obsolete_gen(&key, gen);
+    engine_key_for_prefix(&key, 'G', gen);
     value[0] = (uint8_t)state;
     store_u32le(value + 1, group.v);
     return b->ops->put(b->txn, engine_key_bytes(&key), (struct bytes){value, sizeof value});
@@ -68,13 +68,8 @@ struct old_record {
     uint32_t pieces;
 };
 
-struct item_location {
-    uint64_t position;
-    struct bytes suffix;
-};
-
 /* Counts the stored pieces of an item whose record is corrupt. */
-static uint32_t count_pieces(const struct engine_batch *b, const struct item_location *at)
+static uint32_t count_pieces(const struct engine_batch *b, const struct data_key *at)
 {
     struct bytes value;
     struct engine_key key;
@@ -88,7 +83,7 @@ static uint32_t count_pieces(const struct engine_batch *b, const struct item_loc
 
 /* Reads the record that `n` replaces, and adds the replacement to b->written. */
 static struct old_record read_old_record(const struct engine_batch *b, const struct engine_key *key,
-                                         const struct item_location *at, const struct node *n)
+                                         const struct data_key *at, const struct node *n)
 {
     struct bytes value;
     struct item_record r;
@@ -109,7 +104,7 @@ static struct old_record read_old_record(const struct engine_batch *b, const str
     };
 }
 
-static int update_expiry_index(const struct engine_batch *b, const struct item_location *at,
+static int update_expiry_index(const struct engine_batch *b, const struct data_key *at,
                                int64_t old_ms, int64_t new_ms)
 {
     struct engine_key key;
@@ -127,8 +122,8 @@ static int update_expiry_index(const struct engine_batch *b, const struct item_l
     return rc;
 }
 
-static int write_pieces(const struct engine_batch *b, const struct item_location *at,
-                        uint32_t n_old, struct bytes value)
+static int write_pieces(const struct engine_batch *b, const struct data_key *at, uint32_t n_old,
+                        struct bytes value)
 {
     const uint32_t n_new = value.len > STORE_PIECE_BYTES ? value_piece_count(value.len) : 0;
     struct engine_key key;
@@ -151,7 +146,7 @@ int batch_write_node(const struct engine_batch *b, const struct node *n)
 {
     const bool is_deleted = n->kind == NODE_DELETED;
     uint8_t scratch[KEY_SUFFIX_MAX];
-    const struct item_location at = {n->position, engine_key_suffix(node_key(n), scratch)};
+    const struct data_key at = {n->position, engine_key_suffix(node_key(n), scratch)};
     const struct bytes value = is_deleted ? (struct bytes){NULL, 0} : node_value(n);
     struct engine_key key;
 
@@ -206,7 +201,7 @@ int batch_put_item(const struct engine_batch *b, const struct snapshot_record *i
     check(record_decode(item->payload, &r));
     engine_key_for_item(&key, b->gen, item->position, item->suffix);
     const int rc = b->ops->put(b->txn, engine_key_bytes(&key), item->payload);
-    const struct item_location at = {item->position, item->suffix};
+    const struct data_key at = {item->position, item->suffix};
     return rc == 0 ? update_expiry_index(b, &at, 0, record_earliest_expiry_ms(&r)) : rc;
 }
 

@@ -5,6 +5,7 @@
 #include <errno.h>
 
 #include "base/check.h"
+#include "base/minmax.h"
 #include "base/mutation.h"
 #include "store/fetch.h"
 #include "store/page_undo.h"
@@ -161,9 +162,7 @@ void store_freeze_memtable(struct store *s, const struct store_base *base)
 
 uint64_t store_checkpoint_bytes(const struct store *s)
 {
-    const uint64_t estimate = (uint64_t)s->memtable->n * ENGINE_BYTES_PER_KEY;
-
-    return estimate < memtable_bytes(s->memtable) ? estimate : memtable_bytes(s->memtable);
+    return min_u64((uint64_t)s->memtable->n * ENGINE_BYTES_PER_KEY, memtable_bytes(s->memtable));
 }
 
 bool store_has_unwritten_deletions(const struct store *s)
@@ -177,11 +176,9 @@ static uint32_t keys_per_part(const struct store *s)
     const uint64_t key_bytes = 1 + memtable_bytes(s->frozen) / (s->frozen->n + 1);
     const uint64_t share = s->config.mem->limit / PART_MEMORY_DIVISOR;
     uint64_t fit = PART_BYTES_MAX / key_bytes;
-    const uint32_t keys_max = s->config.part_keys_max;
 
-    if (share != 0 && share / ENGINE_BYTES_PER_KEY < fit) fit = share / ENGINE_BYTES_PER_KEY;
-    if (fit < PART_KEYS_MIN) fit = PART_KEYS_MIN;
-    return fit < keys_max ? (uint32_t)fit : keys_max;
+    if (share != 0) fit = min_u64(fit, share / ENGINE_BYTES_PER_KEY);
+    return (uint32_t)min_u64(max_u64(fit, PART_KEYS_MIN), s->config.part_keys_max);
 }
 
 bool store_has_frozen_memtable(const struct store *s)
@@ -237,6 +234,21 @@ static bool can_sweep_generation(const struct store_job *job, uint32_t gen, stru
     return state == GEN_OBSOLETE || group.v == job->group.v;
 }
 
+/* Finds the first entry from *gen on in the list of generations to delete, and sets *gen to the
+ * entry's generation. Returns false if there is none. */
+static bool seek_listed_generation(const struct engine_batch *b, uint32_t *gen, struct bytes *value)
+{
+    struct engine_key at;
+    struct bytes key;
+
+    engine_key_for_prefix(&at, 'G', *gen);
+    if (!b->ops->txn_seek(b->txn, engine_key_bytes(&at), &key, value) ||
+        key.len != GEN_PREFIX_BYTES || key.at[0] != 'G')
+        return false;
+    *gen = load_u32be(key.at + 1);
+    return true;
+}
+
 /* Deletes the records of the generation `gen`, and its entry in the list of generations to
  * delete. */
 static int sweep_generation(const struct engine_batch *b, uint32_t gen)
@@ -258,16 +270,10 @@ static int run_sweep_job(struct kv_job *kv, struct kv_txn *txn)
     struct store_job *job = (struct store_job *)kv;
     const struct engine_batch b = make_job_batch(job, txn);
     uint32_t left = SWEEP_GENS_MAX;
-    uint32_t gen = 0;
-    struct engine_key at;
-    struct bytes key, value;
+    struct bytes value;
     int rc = 0;
 
-    for (engine_key_for_obsolete_gen(&at, gen);
-         rc == 0 && left > 0 && b.ops->txn_seek(txn, engine_key_bytes(&at), &key, &value);
-         engine_key_for_obsolete_gen(&at, gen + 1)) {
-        if (key.len != 5 || key.at[0] != 'G') break;
-        gen = load_u32be(key.at + 1);
+    for (uint32_t gen = 0; rc == 0 && left > 0 && seek_listed_generation(&b, &gen, &value); gen++) {
         if (!can_sweep_generation(job, gen, value)) continue;
         rc = sweep_generation(&b, gen);
         left--;
@@ -300,7 +306,7 @@ struct kv_job *store_sweep_job(struct store *s)
     struct engine_key at;
     struct bytes key, value;
 
-    engine_key_for_obsolete_gen(&at, 0);
+    engine_key_for_prefix(&at, 'G', 0);
     for (bool more = s->config.kv.ops->seek_in(s->reader, engine_key_bytes(&at), 1, &key, &value);
          more && key.len == 5; more = s->config.kv.ops->next(s->reader, &key, &value))
         if (can_sweep_generation(&sweep_job, load_u32be(key.at + 1), value))
@@ -316,19 +322,12 @@ struct kv_job *store_sweep_job(struct store *s)
  * being dropped. */
 static int abandon_partial_snapshots(const struct store_job *job, const struct engine_batch *b)
 {
-    uint32_t gen = 0;
-    struct engine_key at;
-    struct bytes key, value;
+    struct bytes value;
     int rc = 0;
 
-    for (engine_key_for_obsolete_gen(&at, gen);
-         rc == 0 && b->ops->txn_seek(b->txn, engine_key_bytes(&at), &key, &value);
-         engine_key_for_obsolete_gen(&at, gen + 1)) {
+    for (uint32_t gen = 0; rc == 0 && seek_listed_generation(b, &gen, &value); gen++) {
         enum gen_state state;
         struct group_id group;
-
-        if (key.len != 5 || key.at[0] != 'G') break;
-        gen = load_u32be(key.at + 1);
         if (gen_entry_decode(value, &state, &group) && state == GEN_PARTIAL_SNAPSHOT &&
             group.v == job->group.v)
             rc = batch_mark_for_sweep(b, gen, GEN_OBSOLETE, group);

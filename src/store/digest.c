@@ -168,10 +168,7 @@ struct tree_source {
 static struct bytes read_page(void *ctx, uint64_t number)
 {
     struct tree_source *t = ctx;
-    const struct bytes name = {t->key, sizeof t->key};
-
-    page_key_encode(t->key, t->c.id, number);
-    t->page.record.at = (struct data_key){page_position_of(name).v, name};
+    t->page.record.at = page_data_key(t->c.id, number, t->key);
     checkpoint_read_item(t->page.job->source, &t->page.record.at, &t->page.record.r);
     return (struct bytes){t->page.record.r.value.at, t->page.record.r.length};
 }
@@ -282,16 +279,10 @@ static uint64_t digest_position(const struct store_job *job)
 
 void digest_on_job_done(struct store *s, int error)
 {
-    checkpoint_iter_close(&s->job->source->iter, s->config.mem);
+    const struct bytes corrupt = engine_key_bytes(&s->job->source->corrupt_key);
     s->digest = (struct store_digest){0};
-    const struct engine_key corrupt = s->job->source->corrupt_key;
-    mem_free(s->config.mem, s->job->source, sizeof *s->job->source);
-    s->job->source = NULL;
-    if (corrupt.len > 0) {
-        (void)store_report_corrupt(s, engine_key_bytes(&corrupt));
-        return;
-    }
-    if (error != 0) return;
+    if (corrupt.len > 0) (void)store_report_corrupt(s, corrupt);
+    if (corrupt.len > 0 || error != 0) return;
     s->recount.digest_error = s->job->count_error;
     s->digest = (struct store_digest){
         .index = s->job->root.index,

@@ -25,8 +25,7 @@ static struct bytes expiry_cursor_key(const struct store *s, struct engine_key *
 
 static void set_expiry_cursor(struct store *s, struct bytes key)
 {
-    s->expiry_cursor.len = 0;
-    buf_put(&s->expiry_cursor, key.at, key.len);
+    buf_set(&s->expiry_cursor, key);
     /* skip_expiry_index_entry() later appends one byte. Reserve that byte now, so that the append
      * does not reallocate the buffer. */
     buf_reserve(&s->expiry_cursor, 1);
@@ -147,7 +146,7 @@ static bool find_earliest_candidate(struct store *s, struct expiry_candidate *ou
         *out = (struct expiry_candidate){memtables[i], hint, {0}, expires_at_ms};
         any = true;
     }
-    if (s->memtable->wiped || (s->frozen != NULL && s->frozen->wiped)) return any;
+    if (store_is_engine_wiped(s)) return any;
 
     int64_t expires_at_ms;
     struct data_key at;
@@ -251,8 +250,7 @@ static bool find_expired_key(struct store *s, struct wall_time now, uint32_t *st
             store_find_staged_node(s, position, at, &is_definitive);
             if (!is_definitive) {
                 --*steps;
-                s->expired_key.len = 0;
-                buf_put(&s->expired_key, at.at, at.len);
+                buf_set(&s->expired_key, at);
                 *key = buf_bytes(&s->expired_key);
                 return true;
             }

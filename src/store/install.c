@@ -9,14 +9,9 @@
 
 enum { BATCH_BYTES = 1 << 20 };
 
-static void free_install_batch(struct store *s)
-{
-    buf_free(&s->install_batch.records);
-}
-
 /* Frees the state of the snapshot being received. Records that a running background job is writing
  * (s->install_batch) are kept until that job is done. */
-static void clear_install(struct store *s)
+void store_install_abort(struct store *s)
 {
     struct snapshot_install *in = s->install;
 
@@ -30,32 +25,26 @@ static void clear_install(struct store *s)
     }
     s->install = NULL;
     s->install_batch.is_current = false;
-    if (s->job == NULL || s->job->kind != JOB_INSTALL) free_install_batch(s);
+    if (s->job == NULL || s->job->kind != JOB_INSTALL) buf_free(&s->install_batch.records);
 }
 
 void install_free(struct store *s)
 {
-    clear_install(s);
-    /* clear_install() keeps the received snapshot records if a background job is queued to write
-     * them. The store is being freed, so that job will never run; free the records
-     * too. */
-    free_install_batch(s);
+    store_install_abort(s);
+    /* store_install_abort() keeps the received records if a background job is queued to write them.
+     * The store is being freed, so that job will never run. */
+    buf_free(&s->install_batch.records);
 }
 
 void store_install_begin(struct store *s, const struct store_base *base)
 {
     struct mem *mem = s->config.mem;
 
-    clear_install(s);
+    store_install_abort(s);
     s->install = mem_alloc(mem, sizeof *s->install);
     *s->install = (struct snapshot_install){.received = buf_new(mem), .last_suffix = buf_new(mem)};
     root_record_set_base(&s->install->root, mem, base);
     s->has_installed = false;
-}
-
-void store_install_abort(struct store *s)
-{
-    clear_install(s);
 }
 
 uint64_t store_install_offset(const struct store *s)
@@ -128,8 +117,7 @@ static bool validate_item(struct snapshot_install *in, struct bytes body)
     in->has_items = true;
     item_counts_add_record(&in->counts, at.position, r.type);
     in->last_position = at.position;
-    in->last_suffix.len = 0;
-    buf_put(&in->last_suffix, at.suffix.at, at.suffix.len);
+    buf_set(&in->last_suffix, at.suffix);
     in->last_value_len = r.length;
     in->n_pieces = (r.flags & RECORD_PIECES) != 0 ? value_piece_count(r.length) : 0;
     in->n_pieces_received = 0;
@@ -254,7 +242,7 @@ static int switch_to_snapshot(struct store_job *job, const struct engine_batch *
 {
     struct engine_key key;
 
-    engine_key_for_obsolete_gen(&key, job->new_gen);
+    engine_key_for_prefix(&key, 'G', job->new_gen);
     int rc = b->ops->remove(b->txn, engine_key_bytes(&key));
     if (rc == 0 && job->gen != 0) rc = batch_mark_for_sweep(b, job->gen, GEN_OBSOLETE, job->group);
     job->root.gen = job->new_gen;
@@ -286,7 +274,7 @@ struct kv_job *store_install_job(struct store *s)
     if (store_has_job(s) || !needs_install_job(s)) return NULL;
 
     if (batch->records.len == 0 || !batch->is_current) {
-        free_install_batch(s);
+        buf_free(&s->install_batch.records);
         batch->records = in->received;
         batch->is_current = true;
         batch->is_last = in->has_ended;
@@ -308,17 +296,17 @@ void install_on_job_done(struct store *s, int error)
     const bool is_abandoned = !s->install_batch.is_current;
 
     if (error != 0) {
-        if (is_abandoned) free_install_batch(s);
+        if (is_abandoned) buf_free(&s->install_batch.records);
         return;
     }
-    free_install_batch(s);
+    buf_free(&s->install_batch.records);
     if (!is_abandoned) s->install->gen = s->job->new_gen;
     if (!s->job->is_last_batch) return;
     /* Use the snapshot even if the install was abandoned while the job ran, because the
      * job has already replaced the shard's data on disk. */
     store_reset_to_checkpoint(s, &s->job->root);
     s->has_installed = true;
-    if (!is_abandoned) clear_install(s);
+    if (!is_abandoned) store_install_abort(s);
 }
 
 bool store_poll_installed(struct store *s)

@@ -215,13 +215,7 @@ static bool get_current_record(struct store *s, const struct layer_iter *l, stru
         return false;
     }
     *key = (r.flags & RECORD_LONG_KEY) != 0 ? r.key : l->suffix;
-    *out = (struct item){
-        .type = r.type,
-        .expires_at_ms = r.expires_at_ms,
-        .meta = r.meta,
-        .changed_at_index = r.changed_at_index,
-        .value = {r.value.at, r.length},
-    };
+    *out = record_to_item(&r);
     return true;
 }
 

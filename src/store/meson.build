@@ -1,7 +1,6 @@
 core_sources += files(
     'data_size.c',
     'digest.c',
-    'disk_size.c',
     'expiry.c',
     'fetch.c',
     'lost_ranges.c',
@@ -10,6 +9,7 @@ core_sources += files(
     'recount.c',
     'sample.c',
     'scrub.c',
+    'staging.c',
     'store.c',
     'thaw.c',
     'ttl_count.c',

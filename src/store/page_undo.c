@@ -59,11 +59,9 @@ static struct page_edit inverse_to_edit(const struct inverse_edit *i)
  * log index is too new for the read cache to evict it. */
 static struct node *find_edited_page(const struct store *s, const struct inverse_edit *i)
 {
-    const uint64_t *entry = hash_index_find(&s->index, i->position,
-                                            (struct bytes){i->key, sizeof i->key});
-
-    check(entry != NULL);
-    return hash_index_entry_node(entry);
+    struct node *n = store_indexed_node(s, i->position, (struct bytes){i->key, sizeof i->key});
+    check(n != NULL);
+    return n;
 }
 
 static void restore_page(struct node *n, const struct inverse_edit *i)

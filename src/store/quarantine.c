@@ -11,6 +11,7 @@
 
 #include "base/check.h"
 #include "base/temporary.h"
+#include "crdt/array_insert.h"
 #include "data/multi/crdt_collection.h"
 #include "store/lost_ranges.h"
 #include "store/orphan_pages.h"
@@ -19,15 +20,10 @@
 enum { ENTRIES_MAX = 4096 };
 enum { TREE_ID_BYTES = PAGE_KEY_BYTES - sizeof(uint64_t) };
 
-struct entry_name {
-    uint32_t len;
-    uint8_t at[KEY_SUFFIX_MAX];
-};
-
 struct quarantine_entry {
     uint64_t position;
-    struct entry_name suffix;
-    struct entry_name owner; /* For a collection: its user key, if `has_owner` is set. */
+    struct engine_key suffix;
+    struct engine_key owner; /* For a collection: its user key, if `has_owner` is set. */
     bool has_owner, is_logged;
     /* The log index of the write that replaced the corrupt data, or 0. This quarantine entry stays
      * in the list until a checkpoint has written the replacement. */
@@ -44,17 +40,6 @@ struct quarantine {
     struct buf lost_ranges; /* The stored list of lost ranges (lost_ranges.h). */
     bool is_loss_logged;
 };
-
-static struct bytes entry_name_bytes(const struct entry_name *name)
-{
-    return (struct bytes){name->at, name->len};
-}
-
-static void set_entry_name(struct entry_name *name, struct bytes b)
-{
-    name->len = (uint32_t)(b.len < KEY_SUFFIX_MAX ? b.len : KEY_SUFFIX_MAX);
-    if (name->len > 0) memcpy(name->at, b.at, name->len);
-}
 
 static enum position_kind item_kind_at(uint64_t position)
 {
@@ -173,7 +158,7 @@ static struct quarantine_entry *find_entry(const struct store *s, const struct d
 
     for (uint32_t i = 0; q != NULL && i < q->n; i++)
         if (q->entries[i].position == at->position &&
-            bytes_equal(entry_name_bytes(&q->entries[i].suffix), at->suffix))
+            bytes_equal(engine_key_bytes(&q->entries[i].suffix), at->suffix))
             return &q->entries[i];
     return NULL;
 }
@@ -190,10 +175,7 @@ static struct data_key first_page_key(const uint8_t *id, uint8_t key[PAGE_KEY_BY
 
 static struct data_key orphan_pages_entry(uint8_t key[PAGE_KEY_BYTES])
 {
-    uint8_t id[TREE_ID_BYTES];
-
-    memset(id, UINT8_MAX, sizeof id);
-    return first_page_key(id, key);
+    return page_data_key((struct tree_id){UINT64_MAX, UINT32_MAX}, 0, key);
 }
 
 static struct quarantine_entry *find_orphan_pages(const struct store *s)
@@ -231,14 +213,10 @@ void quarantine_add(struct store *s, const struct data_key *item)
     struct quarantine *q = get_or_create_quarantine(s);
     if (is_essential_system_item(at.position) || q->n == ENTRIES_MAX) store_halt(s);
     if (q->n == ENTRIES_MAX) return;
-    if (q->n == q->cap) {
-        const uint32_t cap = q->cap == 0 ? 1 : 2 * q->cap;
-        q->entries = mem_resize(s->config.mem, q->entries, q->cap * sizeof *q->entries,
-                                cap * sizeof *q->entries);
-        q->cap = cap;
-    }
-    q->entries[q->n] = (struct quarantine_entry){.position = at.position};
-    set_entry_name(&q->entries[q->n++].suffix, at.suffix);
+    q->entries = array_insert_gap(s->config.mem, q->entries, &q->n, &q->cap, q->n,
+                                  sizeof *q->entries);
+    q->entries[q->n - 1] = (struct quarantine_entry){.position = at.position};
+    engine_key_set(&q->entries[q->n - 1].suffix, at.suffix);
     q->n_active++;
     q->is_unsaved = true;
 }
@@ -305,17 +283,15 @@ bool quarantine_has_collection(struct store *s, struct bytes key, const struct i
 {
     struct tree_id ids[ITEM_TREES_MAX];
     uint8_t page[PAGE_KEY_BYTES];
-    const struct bytes name = {page, sizeof page};
 
     if (s->quarantine->n == 0) return false;
     for (uint32_t i = item_tree_ids(s, item, ids); i-- > 0;) {
-        page_key_encode(page, ids[i], 0);
-        struct quarantine_entry *e = find_entry(s,
-                                                &(struct data_key){page_position_of(name).v, name});
+        const struct data_key at = page_data_key(ids[i], 0, page);
+        struct quarantine_entry *e = find_entry(s, &at);
         if (e == NULL) continue;
         if (!e->has_owner) e->is_logged = false;
         e->has_owner = true;
-        set_entry_name(&e->owner, key);
+        engine_key_set(&e->owner, key);
         quarantine_count_failure(s);
         return true;
     }
@@ -372,7 +348,7 @@ static bool is_obsolete(struct store *s, const struct data_key *at)
     struct item item;
     bool is_definitive;
 
-    if (s->memtable->wiped || (s->frozen != NULL && s->frozen->wiped)) return true;
+    if (store_is_engine_wiped(s)) return true;
     const struct node *n = store_find_committed_node(s, at->position, at->suffix, &is_definitive);
     if (n != NULL && node_changed_at(n).v > s->root.index.v) return true;
     if (!is_page(at)) return false;
@@ -422,7 +398,7 @@ bool store_next_corruption_event(struct store *s, struct corruption_event *out)
         e->is_logged = true;
         if (e == find_orphan_pages(s)) continue;
         *out = (struct corruption_event){CORRUPTION_KEY,
-                                         entry_name_bytes(e->has_owner ? &e->owner : &e->suffix)};
+                                         engine_key_bytes(e->has_owner ? &e->owner : &e->suffix)};
         if (out->key.len > STORE_INLINE_KEY_MAX) out->key.len = STORE_INLINE_KEY_MAX;
         if (kind == POSITION_SYSTEM) out->kind = CORRUPTION_SYSTEM_ITEM;
         if (kind == POSITION_PAGE && !e->has_owner) out->kind = CORRUPTION_COLLECTION;
@@ -492,7 +468,7 @@ void quarantine_begin_save(struct store *s)
         if (is_in_checkpoint(q->entries[i].replaced_at, &s->frozen_root)) continue;
         q->is_unsaved |= q->entries[i].replaced_at.v != 0;
         buf_put_u64(&q->encoded, q->entries[i].position);
-        buf_put_blob(&q->encoded, entry_name_bytes(&q->entries[i].suffix));
+        buf_put_blob(&q->encoded, engine_key_bytes(&q->entries[i].suffix));
     }
     s->job->quarantine = buf_bytes(&q->encoded);
     s->job->saves_quarantine = true;

@@ -7,7 +7,6 @@
  * read cache is over its limit. With each write, compaction takes a few nodes from the
  * start of the arena, copies those that are still wanted to the end, and drops the
  * others. Memory is thus freed in whole chunks, and no call does much work. */
-#include "base/check.h"
 #include "store/page_undo.h"
 
 enum {

@@ -269,6 +269,7 @@ struct collection_cache {
 enum { OLD_INDEX_BUCKETS_PER_STEP = 8192 };
 
 enum { COLDNESS_MAX = 256 };
+enum { SMALL_POOL_BYTES_MAX = 8 << 20 }; /* The limit of store.small_chunk_pool. */
 
 /* The value of store.deleted_trees_max when the number is unknown. It is so large that decrementing
  * never brings it to 0. */
@@ -487,6 +488,15 @@ static inline void collection_cache_invalidate(struct collection_cache *h, uint6
 struct collection_cache_data *collection_cache_get_or_create(struct store *s);
 void collection_cache_free(struct store *s);
 
+/* Makes `n` the cached version of its key, if `n` is a collection record or page. */
+static inline void collection_cache_put(struct store *s, struct node *n, bool staged)
+{
+    collection_cache_invalidate(&s->collection_cache, n->position);
+    if (!node_is_collection_data(n)) return;
+    (void)collection_cache_get_or_create(s);
+    collection_cache_set(&s->collection_cache, n, staged);
+}
+
 /* Returns the cached collection record or page with this key, or NULL. */
 static inline struct node *collection_cache_find(const struct collection_cache *h,
                                                  uint64_t position, struct bytes key)
@@ -577,6 +587,19 @@ void store_init_deferral(struct store *s);
 uint64_t store_fetch_record(struct store *s, const struct data_key *item);
 /* Makes all stores search again for obsolete data to delete (store_sweep_job()). */
 void store_notify_garbage(struct store *s);
+
+/* Returns the key's newest committed version in memory, or NULL. */
+static inline struct node *store_indexed_node(const struct store *s, uint64_t position,
+                                              struct bytes key)
+{
+    const uint64_t *entry = hash_index_find(&s->index, position, key);
+    return entry != NULL ? hash_index_entry_node(entry) : NULL;
+}
+/* Returns whether a committed wipe (FLUSHALL) hides the keys in the storage engine. */
+static inline bool store_is_engine_wiped(const struct store *s)
+{
+    return s->memtable->wiped || (s->frozen != NULL && s->frozen->wiped);
+}
 
 /* Reads a key's record from the storage engine. Returns false if there is none. */
 bool store_find_record_in_engine(struct store *s, uint64_t position, struct bytes key,
@@ -689,8 +712,7 @@ void install_on_job_done(struct store *s, int error);
 void install_free(struct store *s);
 /* Returns the generation of the snapshot that is being received, or 0. */
 uint32_t install_generation(const struct store *s);
-/* Saves the result of the background job that hashed the shard's data (the digest), and
- * ends the job's read transaction. */
+/* Saves the result of the background job that hashed the shard's data (the digest). */
 void digest_on_job_done(struct store *s, int error);
 
 /* The snapshot stream is a sequence of records. Integers are little-endian.

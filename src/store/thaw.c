@@ -26,10 +26,8 @@ bool store_should_thaw(const struct store *s)
  * with uncommitted edits (page_undo.h). */
 static void thaw_node(struct store *s, const struct node *frozen)
 {
-    const uint64_t *entry = hash_index_find(&s->index, frozen->position, node_key(frozen));
-
-    check(entry != NULL);
-    struct node *n = hash_index_entry_node(entry);
+    struct node *n = store_indexed_node(s, frozen->position, node_key(frozen));
+    check(n != NULL);
     n->needs_last_part |= frozen->needs_last_part;
     s->memtable->has_last_part_nodes |= n->needs_last_part;
     if (memtable_has(s->memtable, n)) return;

@@ -63,11 +63,9 @@ static void verify_memtable(const struct store *s)
 {
     for (uint32_t i = 0; i < s->memtable->n; i++) {
         const struct node *n = memtable_node(s->memtable, i);
-        const uint64_t *entry = hash_index_find(&s->index, n->position, node_key(n));
-
         check(n->number == i && !n->is_dead && store_is_node_in_memtable(s, n));
         check(memtable_is_deleted(s->memtable, i) == (n->kind == NODE_DELETED));
-        check(entry != NULL && hash_index_entry_node(entry) == n);
+        check(store_indexed_node(s, n->position, node_key(n)) == n);
     }
 }
 
@@ -75,16 +73,14 @@ static void verify_frozen_memtable(const struct store *s)
 {
     for (uint32_t i = 0; i < s->frozen->n; i++) {
         const struct node *n = memtable_node(s->frozen, i);
-        const uint64_t *entry = hash_index_find(&s->index, n->position, node_key(n));
+        const struct node *newest = store_indexed_node(s, n->position, node_key(n));
 
         check(node_changed_at(n).v <= s->frozen_root.index.v);
-        if (entry != NULL) {
-            const struct node *newest = hash_index_entry_node(entry);
-            check(!newest->is_dead && node_changed_at(newest).v >= node_changed_at(n).v);
-        }
+        check(newest == NULL ||
+              (!newest->is_dead && node_changed_at(newest).v >= node_changed_at(n).v));
         /* A checkpoint is still writing this key version, so it cannot have been evicted.
          * Only a later FLUSHALL can have removed the key from the hash index. */
-        if (entry == NULL) check(s->memtable->wiped);
+        if (newest == NULL) check(s->memtable->wiped);
     }
 }
 
@@ -116,9 +112,8 @@ static void subtract_ttls(const struct store *s, const struct memtable *t, struc
         const struct node *n = memtable_node(t, i);
         const int64_t expiry_ms = node_key_expiry_ms(n);
         if (expiry_ms == 0) continue;
-        const uint64_t *entry = hash_index_find(&s->index, n->position, node_key(n));
-        if (entry != NULL &&
-            (t == s->memtable || !is_in_memtable(s->memtable, hash_index_entry_node(entry))))
+        const struct node *newest = store_indexed_node(s, n->position, node_key(n));
+        if (newest != NULL && (t == s->memtable || !is_in_memtable(s->memtable, newest)))
             ttl_sum_add(ttls, expiry_ms, -1);
     }
 }
@@ -130,13 +125,12 @@ static void subtract_ttls(const struct store *s, const struct memtable *t, struc
 static bool verify_engine(const struct store *s, struct ttl_sum *ttls)
 {
     const struct kv_ops *ops = s->config.kv.ops;
-    const bool wiped = s->memtable->wiped || (s->frozen != NULL && s->frozen->wiped);
     struct engine_key from;
     struct bytes key, value;
     struct data_key at;
     struct item_record r;
 
-    if (wiped || s->root.gen == 0) return true;
+    if (store_is_engine_wiped(s) || s->root.gen == 0) return true;
     engine_key_for_prefix(&from, 'D', s->root.gen);
     bool more = ops->seek(s->reader, engine_key_bytes(&from), &key, &value);
     for (; more && engine_key_has_prefix(key, 'D', s->root.gen);
@@ -144,8 +138,7 @@ static bool verify_engine(const struct store *s, struct ttl_sum *ttls)
         if (kv_is_corrupt(value)) return false;
         check(data_key_decode(key, &at) && record_decode(value, &r));
         const struct bytes full_key = (r.flags & RECORD_LONG_KEY) != 0 ? r.key : at.suffix;
-        const uint64_t *entry = hash_index_find(&s->index, at.position, full_key);
-        const struct node *n = entry != NULL ? hash_index_entry_node(entry) : NULL;
+        const struct node *n = store_indexed_node(s, at.position, full_key);
         if (key_position_kind((struct key_position){at.position}) != POSITION_KEY) continue;
         check(n != NULL || !s->node_memory.has_all_keys);
         if (n == NULL || !(is_in_memtable(s->memtable, n) || is_in_memtable(s->frozen, n)))

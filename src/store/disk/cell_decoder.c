@@ -47,12 +47,10 @@ static struct bytes find_page(void *ctx, struct tree_id id, uint64_t number)
 
 static void read_page(void *ctx, struct tree_id id, uint64_t number, struct buf *out)
 {
-    const uint64_t length = checkpoint_read_page(ctx, id, number).len;
+    uint8_t key[PAGE_KEY_BYTES];
+    const struct data_key at = page_data_key(id, number, key);
 
-    for (uint32_t n = 0; n < value_piece_count(length); n++) {
-        const struct bytes piece = checkpoint_read_page_piece(ctx, id, number, length, n);
-        buf_put(out, piece.at, piece.len);
-    }
+    checkpoint_read_pieces(ctx, &at, checkpoint_read_page(ctx, id, number).len, out);
 }
 
 static void open_crdt_collection(struct crdt_collection *b, struct cell_decoder *c,
@@ -77,10 +75,7 @@ void cell_decoder_load(struct cell_decoder *c, struct checkpoint_reader *from,
         crdt_collection_close(&b);
     } else if ((r->flags & RECORD_PIECES) != 0 && r->meta.len == 0) {
         c->value_buf.len = 0;
-        for (uint32_t n = 0; n < value_piece_count(r->length); n++) {
-            const struct bytes piece = checkpoint_read_piece(from, at, r->length, n);
-            buf_put(&c->value_buf, piece.at, piece.len);
-        }
+        checkpoint_read_pieces(from, at, r->length, &c->value_buf);
         bytes.value = buf_bytes(&c->value_buf);
     }
     const bool ok = cell_decode(bytes.meta, bytes.value, &c->writers, &c->cell);

@@ -40,15 +40,6 @@ void checkpoint_read_item(struct checkpoint_reader *from, const struct data_key 
         checkpoint_fail_on_record(from, engine_key_bytes(&key));
 }
 
-static struct data_key page_data_key(struct tree_id id, uint64_t number,
-                                     uint8_t key[PAGE_KEY_BYTES])
-{
-    const struct bytes name = {key, PAGE_KEY_BYTES};
-
-    page_key_encode(key, id, number);
-    return (struct data_key){page_position_of(name).v, name};
-}
-
 struct bytes checkpoint_read_page(struct checkpoint_reader *from, struct tree_id id,
                                   uint64_t number)
 {
@@ -71,6 +62,15 @@ struct bytes checkpoint_read_piece(struct checkpoint_reader *from, const struct 
                           &piece))
         checkpoint_fail_on_record(from, engine_key_bytes(&key));
     return piece;
+}
+
+void checkpoint_read_pieces(struct checkpoint_reader *from, const struct data_key *at,
+                            uint64_t length, struct buf *out)
+{
+    for (uint32_t n = 0; n < value_piece_count(length); n++) {
+        const struct bytes piece = checkpoint_read_piece(from, at, length, n);
+        buf_put(out, piece.at, piece.len);
+    }
 }
 
 struct bytes checkpoint_read_page_piece(struct checkpoint_reader *from, struct tree_id id,

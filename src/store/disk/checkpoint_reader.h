@@ -36,6 +36,10 @@ struct bytes checkpoint_read_page(struct checkpoint_reader *from, struct tree_id
 /* Returns piece `n` of an item's value, which has `length` bytes in all. */
 struct bytes checkpoint_read_piece(struct checkpoint_reader *from, const struct data_key *at,
                                    uint64_t length, uint32_t n);
+/* Appends all pieces of an item's large value, which has `length` bytes, to `out`. */
+void checkpoint_read_pieces(struct checkpoint_reader *from, const struct data_key *at,
+                            uint64_t length, struct buf *out);
+
 /* Like checkpoint_read_piece(), for the value that is stored as page `number` of a collection. */
 struct bytes checkpoint_read_page_piece(struct checkpoint_reader *from, struct tree_id id,
                                         uint64_t number, uint64_t length, uint32_t n);

@@ -522,7 +522,7 @@ static uint64_t estimate_bytes(void *engine, struct bytes prefix)
     return bytes;
 }
 
-static void enable_redundancy(void *engine)
+static void do_nothing(void *engine)
 {
     (void)engine;
 }
@@ -531,11 +531,6 @@ static void set_has_peers(void *engine, bool has_peers)
 {
     (void)engine;
     (void)has_peers;
-}
-
-static void discard_corrupt_files(void *engine)
-{
-    (void)engine;
 }
 
 static void enable_checksums(void *engine)
@@ -629,8 +624,8 @@ struct kv kv_memory_as_kv(struct kv_memory *m)
         .status = get_status,
         .estimate_bytes = estimate_bytes,
         .set_has_peers = set_has_peers,
-        .enable_redundancy = enable_redundancy,
-        .discard_corrupt_files = discard_corrupt_files,
+        .enable_redundancy = do_nothing,
+        .discard_corrupt_files = do_nothing,
     };
     return (struct kv){&ops, m};
 }

@@ -28,20 +28,13 @@ struct bytes engine_key_suffix(struct bytes key, uint8_t scratch[KEY_SUFFIX_MAX]
 
 void engine_key_for_root(struct engine_key *k, struct group_id group)
 {
-    k->at[0] = 'R';
-    store_u32be(k->at + 1, group.v);
-    k->len = 5;
+    engine_key_for_prefix(k, 'R', group.v);
 }
 
 void engine_key_for_gen_counter(struct engine_key *k)
 {
     k->at[0] = 'G';
     k->len = 1;
-}
-
-void engine_key_for_obsolete_gen(struct engine_key *k, uint32_t gen)
-{
-    engine_key_for_prefix(k, 'G', gen);
 }
 
 void engine_key_for_prefix(struct engine_key *k, char kind, uint32_t gen)
@@ -91,6 +84,13 @@ void engine_key_for_expiry(struct engine_key *k, uint32_t gen, int64_t expires_a
 bool engine_key_has_prefix(struct bytes key, char kind, uint32_t gen)
 {
     return key.len >= 5 && key.at[0] == (uint8_t)kind && load_u32be(key.at + 1) == gen;
+}
+
+struct data_key page_data_key(struct tree_id id, uint64_t number, uint8_t key[PAGE_KEY_BYTES])
+{
+    const struct bytes name = {key, PAGE_KEY_BYTES};
+    page_key_encode(key, id, number);
+    return (struct data_key){page_position_of(name).v, name};
 }
 
 bool data_key_decode(struct bytes key, struct data_key *out)
@@ -239,31 +239,24 @@ size_t root_record_encode(const struct root_record *root, uint8_t out[ROOT_RECOR
 bool root_record_decode(struct bytes in, struct mem *mem, struct root_record *out)
 {
     if (kv_is_corrupt(in)) return false;
-
     struct cursor c = cursor_of(in);
+    struct root_record r = {.extra = out->extra};
+    struct store_base base;
     uint8_t format;
-    uint64_t index, term, keys, system, partial_index = 0, partial_term = 0;
-    uint32_t gen;
-    struct bytes extra;
 
-    if (!get_u8(&c, &format)) return false;
-    if (format != ROOT_FORMAT && format != ROOT_FORMAT_PARTIAL) return false;
-    if (!get_u64(&c, &index) || !get_u64(&c, &term)) return false;
-    if (!get_u32(&c, &gen) || !get_u64(&c, &keys) || !get_u64(&c, &system)) return false;
-    if (!get_blob(&c, &extra)) return false;
-    if (format == ROOT_FORMAT_PARTIAL &&
-        (!get_u64(&c, &partial_index) || !get_u64(&c, &partial_term) || partial_index <= index))
+    if (!get_u8(&c, &format) || (format != ROOT_FORMAT && format != ROOT_FORMAT_PARTIAL))
         return false;
-    if (cursor_remaining(&c) != 0) return false;
-    if (gen == 0 || extra.len > ROOT_EXTRA_BYTES_MAX) return false;
-
-    out->gen = gen;
-    out->keys = keys;
-    out->system_items = system;
-    out->partial_index.v = partial_index;
-    out->partial_term.v = partial_term;
-    const struct store_base base = {{index}, {term}, extra};
-    root_record_set_base(out, mem, &base);
+    if (!get_u64(&c, &base.index.v) || !get_u64(&c, &base.term.v) || !get_u32(&c, &r.gen) ||
+        !get_u64(&c, &r.keys) || !get_u64(&c, &r.system_items) || !get_blob(&c, &base.extra))
+        return false;
+    if (format == ROOT_FORMAT_PARTIAL &&
+        (!get_u64(&c, &r.partial_index.v) || !get_u64(&c, &r.partial_term.v) ||
+         r.partial_index.v <= base.index.v))
+        return false;
+    if (cursor_remaining(&c) != 0 || r.gen == 0 || base.extra.len > ROOT_EXTRA_BYTES_MAX)
+        return false;
+    root_record_set_base(&r, mem, &base);
+    *out = r;
     return true;
 }
 

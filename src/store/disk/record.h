@@ -70,10 +70,9 @@ struct bytes engine_key_suffix(struct bytes key, uint8_t scratch[KEY_SUFFIX_MAX]
 void engine_key_for_root(struct engine_key *k, struct group_id group);
 /* Builds the storage engine key of the counter from which generations are allocated. */
 void engine_key_for_gen_counter(struct engine_key *k);
-/* Builds the storage engine key that lists the generation `gen` for deletion. */
-void engine_key_for_obsolete_gen(struct engine_key *k, uint32_t gen);
-/* Builds the common prefix of a generation's storage engine keys of one kind: 'D'
- * (records), 'P' (pieces of large values) or 'T' (expiry index). */
+/* Builds the common prefix of a generation's storage engine keys of one kind: 'D' (records), 'P'
+ * (pieces of large values) or 'T' (expiry index). With another kind, the result is a whole key,
+ * such as the 'G' key that lists the generation for deletion. */
 void engine_key_for_prefix(struct engine_key *k, char kind, uint32_t gen);
 /* Builds the storage engine key (kind 'D') of an item's record. */
 void engine_key_for_item(struct engine_key *k, uint32_t gen, uint64_t position,
@@ -92,6 +91,9 @@ struct data_key {
     uint64_t position;
     struct bytes suffix;
 };
+/* Returns the location of page `number` of the collection `id`. The suffix is written to `key`. */
+struct data_key page_data_key(struct tree_id id, uint64_t number, uint8_t key[PAGE_KEY_BYTES]);
+
 /* Decodes the storage engine key of an item's record. Returns false if `key` is too
  * short. */
 MUST_USE bool data_key_decode(struct bytes key, struct data_key *out);
@@ -117,6 +119,17 @@ struct item_record {
 
 /* Decodes an item's record. Returns false if the record is malformed. */
 MUST_USE bool record_decode(struct bytes in, struct item_record *out);
+/* Returns the item in a record. A value above 1 MB is not part of the record, so the item then has
+ * only the value's length. */
+static inline struct item record_to_item(const struct item_record *r)
+{
+    return (struct item){.type = r->type,
+                         .expires_at_ms = r->expires_at_ms,
+                         .meta = r->meta,
+                         .changed_at_index = r->changed_at_index,
+                         .value = {r->value.at, r->length}};
+}
+
 /* Returns the record's time in the expiry index: the earliest expiry time of the key and
  * its hash fields, or 0 if there is none. */
 int64_t record_earliest_expiry_ms(const struct item_record *r);

@@ -133,8 +133,7 @@ void store_export_omit_prefix(struct store_export *x,
                               struct bytes prefix)
 {
     x->prefix_of = prefix_of;
-    x->omitted_prefix.len = 0;
-    buf_put(&x->omitted_prefix, prefix.at, prefix.len);
+    buf_set(&x->omitted_prefix, prefix);
 }
 
 void store_export_allow_deferral(struct store_export *x, struct kv_fetcher fetcher)
@@ -192,12 +191,13 @@ static void resolve_visible_value(const struct store_export *x, struct item_reco
     r->length = item.value.len;
 }
 
-/* Reads and decodes the stored record of the key being exported. */
-static void read_record(struct store_export *x, struct data_key *at, struct item_record *out)
+/* Reads and decodes the stored record of the key being exported, and returns its location. */
+static struct data_key read_record(struct store_export *x, struct item_record *out)
 {
-    *at = checkpoint_iter_data_key(&x->from.iter);
-    checkpoint_read_item(&x->from, at, out);
+    const struct data_key at = checkpoint_iter_data_key(&x->from.iter);
+    checkpoint_read_item(&x->from, &at, out);
     resolve_visible_value(x, out);
+    return at;
 }
 
 /* Fills x->values with the current MODE multi key's values as VGET returns them: a
@@ -205,11 +205,10 @@ static void read_record(struct store_export *x, struct data_key *at, struct item
 static void load_sibling_values(struct store_export *x)
 {
     struct cell_decoder *c = x->cell_decoder;
-    struct data_key at;
     struct item_record r;
     struct visible_state shown;
+    const struct data_key at = read_record(x, &r);
 
-    read_record(x, &at, &r);
     cell_decoder_load(c, &x->from, &at, &r);
     if (!cell_visible_state(&c->cell, c->expiry_cutoff_ms, &shown)) return;
     x->expires_at_ms = shown.expires_at_ms;
@@ -244,7 +243,7 @@ static void load_sibling_documents(struct store_export *x, struct item_record *r
     x->encoded.len = 0;
     cell_decoder_put_documents(x->cell_decoder, &x->from, r, &x->encoded);
     list_documents(x);
-    read_record(x, &at, r);
+    (void)read_record(x, r);
     x->expires_at_ms = r->expires_at_ms;
 }
 
@@ -254,11 +253,10 @@ static void load_encoded_siblings(struct store_export *x, const struct item_reco
     const struct data_key at = checkpoint_iter_data_key(&x->from.iter);
 
     x->encoded.len = 0;
-    if ((r->flags & RECORD_PIECES) == 0) buf_put(&x->encoded, r->value.at, r->value.len);
-    for (uint32_t n = 0; x->encoded.len < r->length; n++) {
-        const struct bytes piece = checkpoint_read_piece(&x->from, &at, r->length, n);
-        buf_put(&x->encoded, piece.at, piece.len);
-    }
+    if ((r->flags & RECORD_PIECES) != 0)
+        checkpoint_read_pieces(&x->from, &at, r->length, &x->encoded);
+    else
+        buf_put(&x->encoded, r->value.at, r->value.len);
     x->expires_at_ms = r->expires_at_ms;
     if (meta_is_document_siblings(r->meta))
         list_documents(x);
@@ -292,10 +290,8 @@ static bool find_next_exported_key(struct store_export *x, struct item_record *r
  * storage engine holds in 1 MB pieces, the result ends where that piece ends. */
 static struct bytes read_value_from(struct store_export *x, uint64_t from)
 {
-    struct data_key of;
     struct item_record r;
-
-    read_record(x, &of, &r);
+    const struct data_key of = read_record(x, &r);
     const struct bytes full_value = x->next_value > 0 ? x->values.at[x->next_value - 1] : r.value;
     if (x->next_value > 0 || (r.flags & RECORD_PIECES) == 0)
         return (struct bytes){full_value.at + from, full_value.len - from};
@@ -329,7 +325,6 @@ static bool put_next_dump_part(struct store_export *x, struct buf *out)
 {
     const struct backup_key_part part = {x->dump.n_done, x->dump.n_elements};
     struct buf value = buf_new(x->temporary);
-    struct data_key of;
     struct item_record r;
 
     x->is_dumping = dump_encoder_next_part(&x->dump, &x->length);
@@ -337,7 +332,7 @@ static bool put_next_dump_part(struct store_export *x, struct buf *out)
         dump_encoder_close(&x->dump);
         return false;
     }
-    read_record(x, &of, &r);
+    (void)read_record(x, &r);
     x->written_bytes = 0;
     x->state = x->length > BACKUP_PIECE_BYTES ? AT_VALUE : AT_KEY;
     if (x->state == AT_KEY) dump_encoder_read(&x->dump, x->length, &value);
@@ -384,12 +379,11 @@ static void verify_key_count(struct store_export *x, uint64_t exported)
 
 static void put_next_key(struct store_export *x, struct buf *out)
 {
-    struct data_key at;
     struct item_record r;
 
     if (x->is_dumping && put_next_dump_part(x, out)) return;
     if (x->next_value < x->values.n) {
-        read_record(x, &at, &r);
+        (void)read_record(x, &r);
         put_key_record(x, out, &r);
     } else if (!find_next_exported_key(x, &r)) {
         if (x->from.iter.must_seek) return;

@@ -22,12 +22,12 @@ static struct bytes read_value_piece(const struct dump_encoder *d, uint64_t numb
 
 static void read_external_value(void *ctx, const struct tree_element *element, struct buf *out)
 {
+    const struct dump_encoder *d = ctx;
+    uint8_t key[PAGE_KEY_BYTES];
+    const struct data_key at = page_data_key(d->c.id, element->external_page, key);
+
     buf_reserve(out, element->value.len);
-    for (uint64_t from = 0; from < element->value.len; from += STORE_PIECE_BYTES) {
-        const struct bytes piece = read_value_piece(ctx, element->external_page, element->value.len,
-                                                    from);
-        buf_put(out, piece.at, piece.len);
-    }
+    checkpoint_read_pieces(d->from, &at, element->value.len, out);
 }
 
 void dump_encoder_open(struct dump_encoder *d, struct checkpoint_reader *from, struct mem *mem,

@@ -54,12 +54,10 @@ struct key_effects *key_effects_new(struct checkpoint_reader *from, struct mem *
 static void load_value(void *ctx, const struct tree_element *element, struct buf *out)
 {
     const struct key_effects *k = ctx;
+    uint8_t key[PAGE_KEY_BYTES];
+    const struct data_key at = page_data_key(k->c.id, element->external_page, key);
 
-    for (uint32_t i = 0; i < value_piece_count(element->value.len); i++) {
-        const struct bytes piece = checkpoint_read_page_piece(
-            k->from, k->c.id, element->external_page, element->value.len, i);
-        buf_put(out, piece.at, piece.len);
-    }
+    checkpoint_read_pieces(k->from, &at, element->value.len, out);
 }
 
 void key_effects_open(struct key_effects *k, const struct data_key *at, const struct item_record *r,
@@ -190,14 +188,13 @@ static bool next_element(struct key_effects *k, struct tree_element *out)
  * an entry changes the head's counters. */
 static void put_stream_head(struct key_effects *k, struct buf *out)
 {
-    static const uint8_t field[] = {PART_HEAD};
     const struct stream_head old = stream_head_decode(k->c.head);
     const struct stream_head head = {.last_id = old.last_id,
                                      .max_deleted_id = old.max_deleted_id,
                                      .entries_added = old.entries_added};
 
     append_put_effect(k,
-                      (struct tree_element){.key = {field, sizeof field},
+                      (struct tree_element){.key = STREAM_HEAD_FIELD,
                                             .value = stream_head_encode(&k->value, &head)},
                       out);
 }

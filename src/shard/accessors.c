@@ -110,6 +110,20 @@ struct log_index shard_tag_change_index(const struct shard *s, struct log_index 
                               incarnation << INDEX_BITS | change.v};
 }
 
+bool shard_request_has_flag(const struct shard_request *q, uint32_t flags)
+{
+    for (uint32_t i = 0; i < q->n_commands; i++)
+        if ((q->commands[i]->flags & flags) != 0) return true;
+    return false;
+}
+
+bool prefix_covers_key(struct bytes prefix, struct bytes key)
+{
+    struct bytes own;
+
+    return prefix.len == 0 || (meta_key_prefix(key, &own) && bytes_equal(own, prefix));
+}
+
 uint32_t hash_slot_at(struct key_position place)
 {
     const uint64_t slot = place.v >> PLACE_SLOT_SHIFT;
@@ -124,8 +138,7 @@ struct key_position hash_slot_start(uint32_t slot)
 
 void shard_clamp_slots(const struct shard *s, uint32_t *first, uint32_t *last)
 {
-    const struct meta *m = s->config.meta;
-    const struct meta_shard *record = m == NULL ? NULL : meta_shard(m, s->config.group);
+    const struct meta_shard *record = shard_meta_record(s);
 
     if (*last >= PAXOS_SLOTS) *last = PAXOS_SLOTS - 1;
     if (record == NULL) return;

@@ -5,6 +5,7 @@
  * a command does through struct view. Each entry names the function that documents it. */
 #pragma once
 
+#include "meta/meta.h"
 #include "shard/mode.h"
 
 struct replica_ops {
@@ -88,8 +89,63 @@ bool shard_consume_rate(struct shard *s, uint64_t bytes);
 uint32_t hash_slot_at(struct key_position place);
 /* Returns the position in the store's key order at which a hash slot begins. */
 struct key_position hash_slot_start(uint32_t slot);
+/* Returns whether a command of the request has one of the `flags`. */
+bool shard_request_has_flag(const struct shard_request *q, uint32_t flags);
+/* Returns whether `key` belongs to the keyspace `prefix`. An empty prefix covers all keys. */
+bool prefix_covers_key(struct bytes prefix, struct bytes key);
 /* Limits a range of hash slots to those of this shard. The result may be empty. */
 void shard_clamp_slots(const struct shard *s, uint32_t *first, uint32_t *last);
+
+/* Ends the current log entry, on which no reply depends. */
+static inline void shard_end_entry(struct shard *s)
+{
+    struct shard_reply_condition unused;
+    s->ops->end_entry(s, READ_ANY, &unused);
+}
+
+/* Returns why the replica cannot log an entry of its own now, or SHARD_ACCEPTED. */
+static inline enum shard_refusal shard_check_can_log(const struct shard *s)
+{
+    static const struct shard_request none = {.n_commands = 0};
+    return s->ops->check_can_write(s, &none);
+}
+
+/* Returns the effect that stores a system item. `is_new` means that the store lacks the item. */
+static inline struct effect system_item_put(struct bytes key, struct bytes value, bool is_new)
+{
+    return (struct effect){.kind = EFFECT_PUT,
+                           .flags = EFFECT_SYSTEM | (is_new ? EFFECT_CREATED : 0),
+                           .type = ITEM_STRING,
+                           .key = key,
+                           .value = value};
+}
+
+/* Adds the effect of system_item_put() to the current log entry. */
+static inline void shard_emit_system_item(struct shard *s, struct bytes key, struct bytes value,
+                                          bool is_new)
+{
+    const struct effect e = system_item_put(key, value, is_new);
+    s->ops->emit_effect(s, &e);
+}
+
+/* Returns whether all servers support the feature `level`. A shard without metadata, as in unit
+ * tests, supports every level. */
+static inline bool shard_has_feature(const struct shard *s, uint32_t level)
+{
+    return s->config.meta == NULL || s->config.meta->cluster.feature_level >= level;
+}
+
+/* Returns the shard's record in the cluster metadata, or NULL. */
+static inline const struct meta_shard *shard_meta_record(const struct shard *s)
+{
+    return s->config.meta != NULL ? meta_shard(s->config.meta, s->config.group) : NULL;
+}
+
+/* Makes the shard's next iteration start no later than `at`. Does nothing if `at` is 0. */
+static inline void shard_out_wake_by(struct shard_out *out, struct instant at)
+{
+    if (at.ns != 0 && (out->wake.ns == 0 || at.ns < out->wake.ns)) out->wake = at;
+}
 
 static inline bool shard_is_time_agreed(const struct shard *s)
 {

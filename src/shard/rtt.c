@@ -2,6 +2,7 @@
 /* The round-trip time between the replicas of a shard. See rtt.h. */
 #include "shard/rtt.h"
 
+#include "base/minmax.h"
 #include "meta/meta.h"
 #include "shard/shard_state.h"
 
@@ -16,13 +17,10 @@ uint64_t shard_rtt_ns(const struct shard *s)
     const struct meta_shard *record = meta_shard(s->config.meta, s->config.group);
     if (record == NULL) return rtts->max_ns;
 
-    const uint64_t each_ns[] = {rtt_max_estimate_ns(rtts, record->voters, record->n_voters),
-                                rtt_max_estimate_ns(rtts, record->learners, record->n_learners),
-                                rtt_max_estimate_ns(rtts, record->old, record->n_old)};
-    uint64_t max_ns = 0;
-    for (size_t i = 0; i < sizeof each_ns / sizeof *each_ns; i++)
-        if (each_ns[i] > max_ns) max_ns = each_ns[i];
-    return max_ns;
+    const uint64_t voters_ns = rtt_max_estimate_ns(rtts, record->voters, record->n_voters);
+    const uint64_t learners_ns = rtt_max_estimate_ns(rtts, record->learners, record->n_learners);
+    const uint64_t old_ns = rtt_max_estimate_ns(rtts, record->old, record->n_old);
+    return max_u64(voters_ns, max_u64(learners_ns, old_ns));
 }
 
 uint64_t shard_peer_rtt_ns(const struct shard *s, struct server_id peer)

@@ -151,8 +151,7 @@ void term_history_load(struct shard *s, struct cursor saved)
                           quiet_entries_decode(&saved, &quiet_ranges);
 
     check(is_valid);
-    s->apply.quiet_ranges.len = 0;
-    buf_put(&s->apply.quiet_ranges, quiet_ranges.at, quiet_ranges.len);
+    buf_set(&s->apply.quiet_ranges, quiet_ranges);
     s->apply.ended_terms.len = 0;
     /* Omit the last term from `ended_terms`. That is the checkpoint's own term, which may still get
      * more entries. */

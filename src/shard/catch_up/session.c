@@ -62,10 +62,7 @@ struct catch_up {
 
 bool catch_up_is_supported(const struct shard *s)
 {
-    const struct meta *m = s->config.meta;
-
-    return s->config.snapshot_range_bytes > 0 &&
-           (m == NULL || m->cluster.feature_level >= META_FEATURE_CATCH_UP);
+    return s->config.snapshot_range_bytes > 0 && shard_has_feature(s, META_FEATURE_CATCH_UP);
 }
 
 uint64_t catch_up_timeout_ns(const struct shard *s, struct server_id peer)

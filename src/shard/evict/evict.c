@@ -134,7 +134,6 @@ static void sweep_dead_pages(struct shard *s)
 static enum victim_search log_eviction_entry(struct shard *s)
 {
     enum victim_search search = VICTIM_FOUND;
-    struct shard_reply_condition condition;
     struct eviction *ev = s->evict.state;
     struct victim v;
 
@@ -152,7 +151,7 @@ static enum victim_search log_eviction_entry(struct shard *s)
     /* In MODE multi, each replica sweeps its own pages, in an entry that is not replicated. */
     const bool may_sweep = !mode_merges_writes(s) || !s->mode->merge->status(s).is_entry_replicated;
     if (may_sweep && evict_has_dead_pages(s)) sweep_dead_pages(s);
-    s->ops->end_entry(s, READ_ANY, &condition);
+    shard_end_entry(s);
     if (ev->size.bytes < bytes_before) orders_record_progress(s, bytes_before - ev->size.bytes);
     return search;
 }
@@ -182,14 +181,12 @@ static void record_search_result(struct shard *s, enum victim_search search)
  * checkpoint has written them, so a server that lacks memory waits for the checkpoint. */
 static bool can_log_evictions(struct shard *s, const struct wal *wal)
 {
-    static const struct shard_request none = {.n_commands = 0};
-
     /* The size of a MODE multi replica does not include uncommitted changes. */
     if (mode_merges_writes(s) &&
         (!s->mode->merge->status(s).may_evict || store_has_staged(s->store) ||
          s->ops->is_key_frozen(s, BYTES_OF("")) || s->ops->seal_stops_cleanup(s)))
         return false;
-    return s->ops->check_can_write(s, &none) == SHARD_ACCEPTED && wal_has_space(wal) &&
+    return shard_check_can_log(s) == SHARD_ACCEPTED && wal_has_space(wal) &&
            (!store_has_frozen_memtable(s->store) || mem_has_space(s->config.mem, 0));
 }
 
@@ -290,8 +287,6 @@ static void evict_on_follower(struct shard *s)
  * stores the data size (size.h). */
 static void update_size_item(struct shard *s)
 {
-    struct shard_reply_condition condition;
-
     s->ops->begin_entry(s, s->wall);
     if (!evict_is_configured(s)) {
         size_item_log_removal(s);
@@ -302,7 +297,7 @@ static void update_size_item(struct shard *s)
         size_item_continue_count(s);
         size_item_log(s, is_new);
     }
-    s->ops->end_entry(s, READ_ANY, &condition);
+    shard_end_entry(s);
 }
 
 /* Continues to measure a MODE multi replica, or stops, and decides whether the replica evicts.
@@ -359,8 +354,7 @@ void evict_step(struct shard *s, const struct wal *wal, struct shard_out *out)
         update_size_item(s);
         out->wake = s->now;
     }
-    if (replica_wake.ns != 0 && (out->wake.ns == 0 || replica_wake.ns < out->wake.ns))
-        out->wake = replica_wake;
+    shard_out_wake_by(out, replica_wake);
     out->needs_evict_budget = take_budget_request(s);
     out->progressed = admit_on_iteration(s) || writes_wait;
 }

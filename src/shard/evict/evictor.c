@@ -28,9 +28,7 @@ static bool is_working_peer(const struct causal_peer_status *peer)
 
 static bool is_leaving(const struct shard *s, struct server_id id)
 {
-    const struct meta_shard *record = s->config.meta == NULL
-                                          ? NULL
-                                          : meta_shard(s->config.meta, s->config.group);
+    const struct meta_shard *record = shard_meta_record(s);
 
     return record != NULL && !meta_shard_has_member(record, id);
 }

@@ -91,8 +91,6 @@ static bool has_score_min(const struct shard *s, uint32_t hash, uint64_t rank)
     return score_min == EVICT_SCORE_MIN || score_of_key(s, hash, rank) >= score_min;
 }
 
-/* Sets *out and returns true if the key is eligible, has at least the rank `rank_min`, and has the
- * score that the search requires. */
 /* Looks up a key. After a deferred read, returns false so that another key is evicted. */
 static bool find_unless_deferred(struct shard *s, struct bytes key, struct item *out)
 {
@@ -104,6 +102,8 @@ static bool find_unless_deferred(struct shard *s, struct bytes key, struct item 
     return found;
 }
 
+/* Sets *out and returns true if the key is eligible, has at least the rank `rank_min`, and has the
+ * score that the search requires. */
 static bool try_select_victim(struct shard *s, struct bytes key, uint64_t rank_min,
                               struct victim *out)
 {

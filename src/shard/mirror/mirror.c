@@ -12,15 +12,6 @@ enum write_record { RECORD_ABSENT, RECORD_UNWRITTEN, RECORD_WRITTEN };
 
 static const uint8_t record_key[] = {SYSTEM_MIRROR};
 
-static struct effect make_put_effect(struct bytes key, struct bytes value, bool exists)
-{
-    return (struct effect){.kind = EFFECT_PUT,
-                           .flags = EFFECT_SYSTEM | (exists ? 0 : EFFECT_CREATED),
-                           .type = ITEM_STRING,
-                           .key = key,
-                           .value = value};
-}
-
 /* Returns the size of the version number with which the shard's values begin (mirror.h). */
 static size_t version_bytes(const struct shard *s)
 {
@@ -49,8 +40,7 @@ static void emit_item(struct shard *s, struct bytes key, struct bytes value)
     store_u64be(stored,
                 exists && old.value.len >= sizeof(uint64_t) ? load_u64be(old.value.at) + 1 : 0);
     if (value.len > 0) memcpy(stored + skip, value.at, value.len);
-    const struct effect e = make_put_effect(key, (struct bytes){stored, skip + value.len}, exists);
-    s->ops->emit_effect(s, &e);
+    shard_emit_system_item(s, key, (struct bytes){stored, skip + value.len}, !exists);
 }
 
 /* ---- the write record ---- */
@@ -66,7 +56,7 @@ static enum write_record find_write_record(struct shard *s, struct item *item)
  * both create it. */
 static enum shard_refusal create_write_record(struct shard *s)
 {
-    const struct effect e = make_put_effect((struct bytes){record_key, 1}, BYTES_OF("\0"), false);
+    const struct effect e = system_item_put((struct bytes){record_key, 1}, BYTES_OF("\0"), true);
     struct buf effects = buf_new(s->config.mem);
     struct shard_reply_condition condition;
 
@@ -164,12 +154,8 @@ void mirror_set_write_record(struct shard *s, bool is_written)
 
 static bool has_old_metadata(const struct shard *s)
 {
-    const struct meta *m = s->config.meta;
-    const struct meta_shard *record = m != NULL ? meta_shard(m, s->config.group) : NULL;
-    struct raft_info info;
-
-    raft_info(s->raft, &info);
-    return record != NULL && info.config.version > record->version;
+    const struct meta_shard *record = shard_meta_record(s);
+    return record != NULL && shard_raft_status(s).config.version > record->version;
 }
 
 enum shard_refusal mirror_check_request(struct shard *s, const struct shard_request *q)
@@ -240,8 +226,7 @@ static void run_written_command(struct shard *s, const struct command_call *call
 
 static bool has_current_token(const struct shard *s, int64_t token)
 {
-    const struct meta *m = s->config.meta;
-    const struct meta_shard *record = m != NULL ? meta_shard(m, s->config.group) : NULL;
+    const struct meta_shard *record = shard_meta_record(s);
 
     return record == NULL || record->import_token == (uint64_t)token ||
            IS_MUTANT(s->config.mutant, mirror_ignores_token, mirror_paxos_ignores_token);

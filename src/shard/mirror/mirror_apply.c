@@ -94,13 +94,8 @@ static enum error_code emit_portable_effect(void *ctx, const struct effect *e)
 static void emit_system_item(struct shard *s, struct bytes key, struct bytes value)
 {
     struct item old;
-    const bool exists = store_find_system_item(s->store, key, &old);
 
-    s->ops->emit_effect(s, &(struct effect){.kind = EFFECT_PUT,
-                                            .flags = EFFECT_SYSTEM | (exists ? 0 : EFFECT_CREATED),
-                                            .type = ITEM_STRING,
-                                            .key = key,
-                                            .value = value});
+    shard_emit_system_item(s, key, value, !store_find_system_item(s->store, key, &old));
 }
 
 /* Empties the cursors that earlier shards have left from an incomplete snapshot. After the next
@@ -166,8 +161,7 @@ static enum error_code apply_mirrored_effects(struct shard *s, const struct comm
     int64_t source_ms = 0;
 
     if (call->n_args > 7) return ERROR_SYNTAX;
-    if (s->eval.request->is_cross_shard && s->config.meta != NULL &&
-        s->config.meta->cluster.feature_level < META_FEATURE_STANDBY)
+    if (s->eval.request->is_cross_shard && !shard_has_feature(s, META_FEATURE_STANDBY))
         return ERROR_IMPORT_VERSION;
     if (call->n_args == 7 && !parse_i64(call->args[6], &source_ms)) return ERROR_NOT_INT;
     enum error_code refusal = check_cursor(s, call);

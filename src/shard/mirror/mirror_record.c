@@ -2,7 +2,6 @@
 /* Reads and writes the records of `sennit mirror`. See mirror_record.h. */
 #include "shard/mirror/mirror_record.h"
 
-#include "base/hash.h"
 #include "base/minmax.h"
 #include "base/mutation.h"
 #include "base/text.h"
@@ -39,16 +38,13 @@ static bool find_item(struct shard *s, struct bytes name, uint32_t number, struc
 /* Replaces an item, or deletes it if `value` is empty. */
 static void emit_item(struct shard *s, const struct record_item *old, struct bytes value)
 {
-    struct effect e = {
-        .kind = EFFECT_DELETE, .flags = EFFECT_SYSTEM, .key = {old->key, old->key_len}};
+    const struct bytes key = {old->key, old->key_len};
 
-    if (value.len > 0) {
-        e.kind = EFFECT_PUT;
-        e.flags |= old->exists ? 0 : EFFECT_CREATED;
-        e.type = ITEM_STRING;
-        e.value = value;
-    }
-    s->ops->emit_effect(s, &e);
+    if (value.len > 0)
+        shard_emit_system_item(s, key, value, !old->exists);
+    else
+        s->ops->emit_effect(
+            s, &(struct effect){.kind = EFFECT_DELETE, .flags = EFFECT_SYSTEM, .key = key});
 }
 
 /* The name must start with the shard's keyspace, so that a client with outdated database numbers
@@ -123,9 +119,7 @@ static enum error_code fence_record(struct shard *s, const struct command_call *
 
 static enum error_code check_record_command(const struct shard *s, struct bytes name)
 {
-    const struct meta *m = s->config.meta;
-
-    if (m != NULL && m->cluster.feature_level < META_FEATURE_STANDBY) return ERROR_IMPORT_VERSION;
+    if (!shard_has_feature(s, META_FEATURE_STANDBY)) return ERROR_IMPORT_VERSION;
     return mode_has(s, CAPABILITY_LEADER) && is_valid_name(s, name) ? ERROR_NONE
                                                                     : ERROR_RECORD_NAME;
 }

@@ -400,6 +400,8 @@ void site_check_type_conflict(struct shard *s, struct store_crdt_collection *sb)
 /* Opens `key` as a CRDT collection, to be changed by log entry `index`. */
 void site_collection_open(struct shard *s, struct store_crdt_collection *sb, struct bytes key,
                           struct log_index index);
+/* Closes the collection, and stages it if the current log entry has changed it. */
+void site_collection_close(struct store_crdt_collection *sb, bool has_changed);
 /* Decodes and returns the CRDT state of one part of a key, such as an element. `name`
  * selects the part. The state is stored in site->cell for a string value, and otherwise
  * in site->element. */
@@ -725,11 +727,17 @@ void site_remote_free(struct shard *s);
 /* Creates the replication state machine (struct causal) from the output of causal_save().
  * Returns NULL if `saved` is malformed. */
 struct causal *site_core_new(struct shard *s, struct bytes saved, struct log_index base);
+/* Gets the replication status of the replica on server `id`. Returns false if that is no peer. */
+bool site_find_peer_status(const struct shard *s, struct server_id id,
+                           struct causal_peer_status *out);
 /* Queues a copy of a message for another replica. */
 void site_send(struct shard *s, struct server_id to, struct bytes body);
 /* Gets a log entry from memory. If this returns false, call site_request_wal_read() to read the
  * entry from the WAL. */
 bool site_get_log_entry(struct shard *s, struct log_index index, struct raft_entry *out);
+/* Decodes the stamp of a log entry. Returns false if the entry is not replicated. The stamp's
+ * dependencies are valid until the next call. */
+bool site_decode_stamp(const struct shard *s, const struct raft_entry *entry, struct stamp *out);
 /* Asks the server to read log entries from the WAL, starting at `from`. */
 void site_request_wal_read(struct shard *s, struct log_index from, struct shard_out *out);
 /* Returns the saved replication state (the output of causal_save()). `extra` is the data

@@ -184,9 +184,7 @@ static void begin_intent(struct site_intent *intent, enum command_id id, enum ke
 
 bool site_supports_inserts_and_field_ttls(void *ctx)
 {
-    const struct meta *m = ((const struct shard *)ctx)->config.meta;
-
-    return m == NULL || m->cluster.feature_level >= META_FEATURE_MULTI_ELEMENTS;
+    return shard_has_feature(ctx, META_FEATURE_MULTI_ELEMENTS);
 }
 
 static bool is_insert_or_field_ttl_command(enum command_id id)

@@ -32,8 +32,7 @@ void site_open_appends(struct shard *s, const struct store_crdt_collection *sb)
 
     a->is_open = is_plain_xadd(s) && stream_batch_begin(&a->batch, &sb->crdt);
     if (!a->is_open) return;
-    a->key.len = 0;
-    buf_put(&a->key, sb->key.at, sb->key.len);
+    buf_set(&a->key, sb->key);
 }
 
 static void store_batch(const void *arg)

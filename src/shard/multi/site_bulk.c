@@ -211,12 +211,10 @@ void site_bulk_replay_step(struct shard *s, struct log_index index, const struct
 
 static void log_bulk_step(struct shard *s, struct effect e)
 {
-    struct shard_reply_condition condition;
-
     evaluation_begin_entry(s, s->wall);
     shard_append_effect(s, &e);
     apply_bulk_step(s, s->next_entry.index, &e);
-    evaluation_end_entry(s, READ_ANY, &condition);
+    shard_end_entry(s);
 }
 
 /* ---- entries that wait for a scan ---- */
@@ -301,7 +299,6 @@ uint64_t site_bulk_prepare_for_transfer(struct shard *s, struct log_index index,
  * amounts (crdt/bulk_write.h). */
 static void replicate_counter_resets(struct shard *s, struct bytes key)
 {
-    struct shard_reply_condition condition;
     struct store_crdt_collection sb;
     struct buf scratch = buf_new(mem_temporary(s->config.mem));
     struct site *site = s->site;
@@ -328,7 +325,7 @@ static void replicate_counter_resets(struct shard *s, struct bytes key)
                                                 .meta = buf_bytes(&site->seen)});
     }
     store_crdt_collection_stage(&sb);
-    evaluation_end_entry(s, READ_ANY, &condition);
+    shard_end_entry(s);
     buf_free(&scratch);
 }
 
@@ -356,7 +353,6 @@ static void advance_bulk_pass(struct shard *s, struct bytes key, struct stable_p
 /* Frees some pages of the ordinary collections that bulk writes have replaced. */
 static bool free_replaced_pages(struct shard *s)
 {
-    struct shard_reply_condition condition;
     uint8_t copy[SYSTEM_KEY_MAX];
     struct bytes key;
 
@@ -366,7 +362,7 @@ static bool free_replaced_pages(struct shard *s)
     site_mark_entry_local(s);
     shard_emit_effect(
         s, &(struct effect){.kind = EFFECT_FREE_PAGES, .flags = EFFECT_SYSTEM, .key = key});
-    evaluation_end_entry(s, READ_ANY, &condition);
+    shard_end_entry(s);
     s->cleanup.index = s->next_entry.index;
     s->config.budget->cleanup_units += SWEEP_UNITS;
     return true;

@@ -20,7 +20,6 @@
 #include "base/coroutine.h"
 #include "base/hash.h"
 #include "base/mutation.h"
-#include "data/eval.h"
 #include "data/multi/stream_amendment.h"
 #include "data/type.h"
 #include "meta/meta.h"
@@ -70,6 +69,14 @@ void site_collection_open(struct shard *s, struct store_crdt_collection *sb, str
     store_crdt_collection_open(sb, s->store, key, index, s->site->now);
     crdt_collection_use_buffers(&sb->crdt, &s->site->crdt_buffers);
     sb->crdt.bulk.is_allowed |= site_supports_merge_rules(s);
+}
+
+void site_collection_close(struct store_crdt_collection *sb, bool has_changed)
+{
+    if (has_changed)
+        store_crdt_collection_stage(sb);
+    else
+        crdt_collection_close(&sb->crdt);
 }
 
 /* Works like site_collection_load_cell(), and also returns the stored cell's cleanup time. */
@@ -219,16 +226,10 @@ static void write_cell_versions(struct shard *s, struct store_crdt_collection *s
     shard_append_effect(s, &e);
 }
 
-static void write_cell(struct shard *s, struct store_crdt_collection *sb, struct cell_name name,
-                       struct effect e)
-{
-    write_cell_versions(s, sb, name, e, 0);
-}
-
 void site_collection_write_cell(struct shard *s, struct store_crdt_collection *sb,
                                 struct cell_name name, struct effect e)
 {
-    write_cell(s, sb, name, e);
+    write_cell_versions(s, sb, name, e, 0);
 }
 
 void site_collection_write_hidden(struct shard *s, struct store_crdt_collection *sb,
@@ -261,7 +262,7 @@ static void write_head(struct shard *s, struct store_crdt_collection *sb, enum i
     if (!is_new)
         store_u64le(value + sizeof expires_at_ms,
                     (uint64_t)site_collection_creation_time(s, &sb->crdt, type));
-    write_cell(s, sb, (struct cell_name){.type = type}, e);
+    site_collection_write_cell(s, sb, (struct cell_name){.type = type}, e);
 }
 
 struct removal_options {
@@ -296,7 +297,7 @@ static void remove_range(struct shard *s, struct store_crdt_collection *sb, enum
     if (until_ms != 0) e = (struct effect){.kind = EFFECT_EXPIRY, .expires_at_ms = until_ms};
     while (options.elements_max-- > 0 &&
            crdt_collection_first_in_range(&sb->crdt, type, cut->field, cut->value, &field)) {
-        write_cell(s, sb, (struct cell_name){type, buf_bytes(&field)}, e);
+        site_collection_write_cell(s, sb, (struct cell_name){type, buf_bytes(&field)}, e);
         coroutine_charge(s->config.mem, WORK_ELEMENT * crdt_collection_work_units(&sb->crdt, 1));
     }
     buf_free(&field);
@@ -338,7 +339,8 @@ static void remove_collection_of_type(struct shard *s, struct store_crdt_collect
     if (next_generation != 0) site_json_end_removal(s, sb, next_generation);
     if (!crdt_collection_has_elements(b, type) &&
         crdt_collection_visible_tree(b, type)->expires_at_ms != 0)
-        write_cell(s, sb, (struct cell_name){.type = type}, (struct effect){.kind = EFFECT_REMOVE});
+        site_collection_write_cell(s, sb, (struct cell_name){.type = type},
+                                   (struct effect){.kind = EFFECT_REMOVE});
 }
 
 /* Removes the key's data of every type except `retained`. A write uses this to remove what
@@ -347,23 +349,16 @@ static void remove_other_types(struct shard *s, struct store_crdt_collection *sb
                                enum item_type retained, struct removal_options options)
 {
     if (retained != ITEM_STRING && sb->crdt.string == STRING_VALUE)
-        write_cell(s, sb, CELL_STRING, (struct effect){.kind = EFFECT_DELETE});
+        site_collection_write_cell(s, sb, CELL_STRING, (struct effect){.kind = EFFECT_DELETE});
     for (enum item_type type = ITEM_HASH; type != ITEM_NONE; type = crdt_next_type(type))
         if (type != retained && crdt_collection_is_type_open(&sb->crdt, type))
             remove_collection_of_type(s, sb, type, options);
 }
 
-static bool obeys_merge_laws(const struct shard *s)
-{
-    const struct meta *m = s->config.meta;
-
-    return m == NULL || m->cluster.feature_level >= META_FEATURE_MERGE_LAWS;
-}
-
 bool site_remove_hidden_types(struct shard *s, struct store_crdt_collection *sb,
                               enum item_type visible_type)
 {
-    if (visible_type == ITEM_STRING || !obeys_merge_laws(s) ||
+    if (visible_type == ITEM_STRING || !shard_has_feature(s, META_FEATURE_MERGE_LAWS) ||
         IS_MUTANT(s->config.mutant, site_keeps_hidden_types))
         return false;
     const struct crdt_collection_tree *t = crdt_collection_visible_tree(&sb->crdt, visible_type);
@@ -416,13 +411,14 @@ static void add_list_element(struct shard *s, struct store_crdt_collection *sb,
         skip_hidden_positions(s, &sb->crdt, position.at + 1);
     if (!IS_MUTANT(s->config.mutant, site_shares_positions)) {
         const bool is_copy = s->site->intent.restores ||
-                             (s->site->intent.overwrites && obeys_merge_laws(s) &&
+                             (s->site->intent.overwrites &&
+                              shard_has_feature(s, META_FEATURE_MERGE_LAWS) &&
                               !IS_MUTANT(s->config.mutant, site_doubles_copies));
         const struct dot id = is_copy ? (struct dot){hash64(e->value), 1} : s->site->stamp.dot;
         store_u64be(buf_extend(&position, sizeof(uint64_t)), id.writer);
         store_u64be(buf_extend(&position, sizeof(uint64_t)), id.n);
     }
-    write_cell(s, sb, (struct cell_name){ITEM_LIST, buf_bytes(&position)}, *e);
+    site_collection_write_cell(s, sb, (struct cell_name){ITEM_LIST, buf_bytes(&position)}, *e);
     buf_free(&position);
 }
 
@@ -436,7 +432,7 @@ static void write_element(struct shard *s, struct store_crdt_collection *sb, enu
     else if (type == ITEM_LIST && is_new_list_position(&s->site->intent, e))
         add_list_element(s, sb, e);
     else
-        write_cell(s, sb, (struct cell_name){type, e->field}, *e);
+        site_collection_write_cell(s, sb, (struct cell_name){type, e->field}, *e);
 }
 
 /* Returns whether a write that creates a collection of this type leaves the old elements in place.
@@ -498,7 +494,7 @@ bool site_collection_emit(struct shard *s, const struct effect *e, const struct 
     allow_memtable_changes(s, &sb);
     /* This write also marks the eviction for the other replicas (evict/evictor.h). */
     if (effect_is_eviction(e))
-        write_cell(
+        site_collection_write_cell(
             s, &sb, CELL_STRING,
             (struct effect){.kind = e->kind, .flags = EFFECT_EVICTED | EFFECT_WAS_TOMBSTONE});
     /* Before setting a TTL, restore the elements that became invisible when the
@@ -515,7 +511,8 @@ bool site_collection_emit(struct shard *s, const struct effect *e, const struct 
                            clears && e->delta > 0 ? (uint64_t)e->delta : UINT64_MAX, is_by_client,
                            is_new && !overwrites && site_supports_merge_rules(s)});
     if (is_by_client && s->site->is_lww && !e->emptied)
-        write_cell(s, &sb, CELL_DELETE_TOMBSTONE, (struct effect){.kind = EFFECT_REMOVE});
+        site_collection_write_cell(s, &sb, CELL_DELETE_TOMBSTONE,
+                                   (struct effect){.kind = EFFECT_REMOVE});
     /* No collection data remains, so let the caller write a plain string. Log replay will
      * also find a plain string here. Replay then needs the logged flags that say how the
      * write changed the number of keys (W1 in site.h), and only the code for plain
@@ -527,7 +524,7 @@ bool site_collection_emit(struct shard *s, const struct effect *e, const struct 
     if (clears)
         s->absent.last_delete_index = s->next_entry.index;
     else if (type == ITEM_STRING)
-        write_cell(s, &sb, CELL_STRING, *e);
+        site_collection_write_cell(s, &sb, CELL_STRING, *e);
     else if (e->kind == EFFECT_EXPIRY)
         write_head(s, &sb, type, e->expires_at_ms, false);
     else
@@ -541,7 +538,8 @@ bool site_collection_emit(struct shard *s, const struct effect *e, const struct 
 void site_collection_clean_element(struct shard *s, struct store_crdt_collection *sb,
                                    struct cell_name name)
 {
-    write_cell(s, sb, name, (struct effect){.kind = EFFECT_REMOVE, .flags = EFFECT_EXPIRED});
+    site_collection_write_cell(s, sb, name,
+                               (struct effect){.kind = EFFECT_REMOVE, .flags = EFFECT_EXPIRED});
 }
 
 void site_collection_remove_expired(struct shard *s, struct store_crdt_collection *sb,

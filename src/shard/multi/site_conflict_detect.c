@@ -185,13 +185,6 @@ static void record_conflict(struct shard *s, const struct site_named_cell *at,
         site_record_conflict(s, at->key, at->name, &at->cell->reg, &lost);
 }
 
-static void record_lost_command(struct shard *s, const struct site_named_cell *at, struct dot dot,
-                                struct buf *text)
-{
-    record_conflict(s, at, (struct value_version){.dot = dot, .value = buf_bytes(text)});
-    buf_free(text);
-}
-
 static void record_lost_delete(struct shard *s, const struct site_named_cell *at,
                                struct site_delete *d)
 {
@@ -293,7 +286,8 @@ static void check_lost_ttl_extension(struct shard *s, const struct site_named_ce
         buf_putf(&text, "PERSIST");
     else
         buf_putf(&text, "PEXPIREAT %" PRId64, w->expires_at_ms);
-    record_lost_command(s, at, w->dot, &text);
+    record_conflict(s, at, (struct value_version){.dot = w->dot, .value = buf_bytes(&text)});
+    buf_free(&text);
 }
 
 /* Records a conflict for an element that two replicas removed concurrently, after this

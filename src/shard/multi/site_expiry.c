@@ -258,7 +258,6 @@ static uint32_t run_queued_entry(struct shard *s, struct cursor entry, uint32_t 
 {
     struct bytes key;
     struct store_crdt_collection sb;
-    struct shard_reply_condition condition;
     struct item item;
 
     check(get_blob(&entry, &key));
@@ -271,11 +270,8 @@ static uint32_t run_queued_entry(struct shard *s, struct cursor entry, uint32_t 
                            ? (uint32_t)min_u64(1 + crdt_collection_count(&sb.crdt, ITEM_JSON),
                                                elements_max)
                            : site_restore_hidden(s, &sb, elements_max);
-    if (n > 0)
-        store_crdt_collection_stage(&sb);
-    else
-        crdt_collection_close(&sb.crdt);
-    evaluation_end_entry(s, READ_ANY, &condition);
+    site_collection_close(&sb, n > 0);
+    shard_end_entry(s);
     return n;
 }
 
@@ -321,7 +317,6 @@ void site_queue_hidden_types(struct shard *s, const struct store_crdt_collection
 static void clean_hidden_types_of_key(struct shard *s, struct bytes key)
 {
     struct store_crdt_collection sb;
-    struct shard_reply_condition condition;
     struct item item;
 
     evaluation_flush_shared_entry(s);
@@ -333,11 +328,8 @@ static void clean_hidden_types_of_key(struct shard *s, struct bytes key)
     const bool waits = !cell_is_empty(
         site_collection_load_cell(s->site, &sb.crdt, CELL_DELETE_TOMBSTONE));
     if (waits) site_queue_hidden_types(s, &sb);
-    if (!waits && site_remove_hidden_types(s, &sb, visible_type))
-        store_crdt_collection_stage(&sb);
-    else
-        crdt_collection_close(&sb.crdt);
-    evaluation_end_entry(s, READ_ANY, &condition);
+    site_collection_close(&sb, !waits && site_remove_hidden_types(s, &sb, visible_type));
+    shard_end_entry(s);
 }
 
 void site_clean_hidden_types(struct shard *s, struct stable_point settled)
@@ -355,8 +347,7 @@ void site_clean_hidden_types(struct shard *s, struct stable_point settled)
 
         check(get_blob(&in, &key));
         done = (size_t)(in.at - queue->at);
-        copy.len = 0;
-        buf_put(&copy, key.at, key.len); /* The queue may grow. */
+        buf_set(&copy, key); /* The queue may grow. */
         clean_hidden_types_of_key(s, buf_bytes(&copy));
     }
     buf_remove_prefix(queue, done);

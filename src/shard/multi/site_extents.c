@@ -358,12 +358,6 @@ static bool grows_into_old_bytes(struct extent_write *w)
                extent_chunk_rank(&w->sb.crdt, id, number + 1);
 }
 
-static void set_list(struct extent_write *w, struct bytes list)
-{
-    w->list.len = 0;
-    buf_put(&w->list, list.at, list.len);
-}
-
 /* Loads site->cell, whose values are valid only until the key changes. */
 static const struct cell *peek_string(struct extent_write *w)
 {
@@ -391,7 +385,7 @@ static bool continue_list(struct extent_write *w)
     if (!site_find_extent_string(w->s, &old) || extents_count(old.list) == 0) return false;
     w->old_len = old.len;
     w->previous_writer = old.dot.writer;
-    set_list(w, old.list);
+    buf_set(&w->list, old.list);
     const uint32_t unheld = site_first_unheld_extent(w->s, &w->sb.crdt, buf_bytes(&w->list));
     const bool holds_all = unheld == extents_count(buf_bytes(&w->list));
     if (holds_all && !w->is_append) {
@@ -436,7 +430,7 @@ static bool take_list_to_share(struct extent_write *w)
             (best == NULL || extents_last(v->value).id < extents_last(best->value).id))
             best = v;
     if (best == NULL) return false;
-    set_list(w, best->value);
+    buf_set(&w->list, best->value);
     const struct bytes list = buf_bytes(&w->list);
     return site_first_unheld_extent(w->s, &w->sb.crdt, list) == extents_count(list) &&
            !grows_into_old_bytes(w);

@@ -15,19 +15,14 @@
 
 bool site_supports_merge_rules(const struct shard *s)
 {
-    const struct meta *m = s->config.meta;
-
-    return m == NULL || m->cluster.feature_level >= META_FEATURE_MERGE;
+    return shard_has_feature(s, META_FEATURE_MERGE);
 }
 
 /* A replica may receive a lifetime before it learns of the feature level. Its later writes must
  * then use lifetimes too, or they could not replace the TTL. */
 static bool uses_lifetimes(const struct shard *s, const struct cell *c)
 {
-    const struct meta *m = s->config.meta;
-
-    return (m == NULL || m->cluster.feature_level >= META_FEATURE_LIFETIMES ||
-            cell_has_lifetimes(c)) &&
+    return (shard_has_feature(s, META_FEATURE_LIFETIMES) || cell_has_lifetimes(c)) &&
            !IS_MUTANT(s->config.mutant, site_repeats_ttls);
 }
 
@@ -72,13 +67,6 @@ void site_set_merge_rule(void *ctx, enum merge_rule rule, const struct bit_range
         buf_put(&intent->bit_ranges, bits, sizeof *bits);
 }
 
-static bool records_creations(const struct shard *s)
-{
-    const struct meta *m = s->config.meta;
-
-    return m == NULL || m->cluster.feature_level >= META_FEATURE_MERGE_LAWS;
-}
-
 /* Appends to `rule` the history of the bit ranges that the write `w`, such as a SETBIT,
  * and its predecessors have changed. Replicas use that history to combine concurrent
  * changes to different bits. */
@@ -99,7 +87,7 @@ static void encode_bit_edits(struct shard *s, const struct cell *c, const struct
         (struct bitmap_versions){mem, at, reg_unexpired_versions(&c->reg, s->site->now.ms, at)},
         &(struct value_version){.dot = w->dot, .time = w->time},
         (const struct bit_range *)(const void *)ranges->at, n,
-        records_creations(s) ? &replica : NULL);
+        shard_has_feature(s, META_FEATURE_MERGE_LAWS) ? &replica : NULL);
     mem_free(mem, at, c->reg.n * sizeof *at);
 }
 

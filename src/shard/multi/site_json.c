@@ -23,9 +23,7 @@ static bool keeps_headers(const struct shard *s)
 
 bool site_json_has_generations(const struct shard *s)
 {
-    const struct meta *m = s->config.meta;
-
-    return m == NULL || m->cluster.feature_level >= META_FEATURE_JSON_GENERATIONS;
+    return shard_has_feature(s, META_FEATURE_JSON_GENERATIONS);
 }
 
 bool site_json_has_saves(const struct shard *s)
@@ -57,8 +55,7 @@ static void remove_element(const struct document_writer *w, struct bytes key)
 static void rewrite_element(const struct document_writer *w, struct bytes key)
 {
     struct site *site = w->shard->site;
-    const struct cell *c = site_collection_load_cell(site, &w->sb->crdt,
-                                                     (struct cell_name){ITEM_JSON, key});
+    const struct cell *c = site_json_load_cell(site, &w->sb->crdt, key);
     struct buf copy = buf_new(w->sb->crdt.mem);
 
     if (c->reg.n == 0 || reg_find_version(&c->reg, site->stamp.dot) != NULL) return;
@@ -82,8 +79,7 @@ static void revive_parent(const struct document_writer *w, struct bytes header_k
 static void write_array_header(const struct document_writer *w, struct bytes key, uint64_t added)
 {
     struct site *site = w->shard->site;
-    const struct reg *r =
-        &site_collection_load_cell(site, &w->sb->crdt, (struct cell_name){ITEM_JSON, key})->reg;
+    const struct reg *r = &site_json_load_cell(site, &w->sb->crdt, key)->reg;
     struct buf value = buf_new(w->sb->crdt.mem);
     struct json_header header;
 

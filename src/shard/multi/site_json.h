@@ -10,6 +10,13 @@
 
 /* ---- site_json.c: local writes ---- */
 
+/* Works like site_collection_load_cell(), for the node or header with this tree key. */
+static inline const struct cell *site_json_load_cell(struct site *site, struct crdt_collection *b,
+                                                     struct bytes key)
+{
+    return site_collection_load_cell(site, b, (struct cell_name){ITEM_JSON, key});
+}
+
 /* Applies a command's edit, or its PUT or REMOVE of one tree element. */
 void site_json_write(struct shard *s, struct store_crdt_collection *sb, const struct effect *e);
 /* Returns whether the cluster has feature level 6. */
@@ -159,8 +166,6 @@ void site_json_record_double_pop(struct shard *s, const struct site_named_cell *
 /* Records that the delete of an array element is lost, because a JSON.SET has moved the element. */
 void site_json_record_moved_element(struct shard *s, const struct site_named_cell *at,
                                     struct dot move, struct dot del);
-/* Finds the value that the current document has at the path of a member of an earlier container. */
-bool site_json_find_successor(const struct site_named_cell *at, struct bytes *value);
 /* Records the delete of a member of an earlier container, if the current one has that member. */
 void site_json_check_stale_delete(struct shard *s, const struct site_named_cell *at,
                                   struct dot del);

@@ -146,9 +146,8 @@ static void list_identities(const struct crdt_collection *b, struct bytes header
 static struct value_version latest_version(struct shard *s, struct store_crdt_collection *sb,
                                            struct bytes key)
 {
-    return *reg_visible_version(
-        &site_collection_load_cell(s->site, &sb->crdt, (struct cell_name){ITEM_JSON, key})->reg,
-        CRDT_COLLECTION_NOW_MS);
+    return *reg_visible_version(&site_json_load_cell(s->site, &sb->crdt, key)->reg,
+                                CRDT_COLLECTION_NOW_MS);
 }
 
 /* An element that was edited since it was stored is reported, or leaves orphans, which are. */

@@ -327,26 +327,19 @@ static bool follow_path(const struct site_named_cell *at, struct buf *key)
     return true;
 }
 
-bool site_json_find_successor(const struct site_named_cell *at, struct bytes *value)
-{
-    struct buf key = buf_new(at->collection->mem);
-    struct tree_element e = {0};
-    const bool is_found = follow_path(at, &key) && !bytes_equal(buf_bytes(&key), at->name.field) &&
-                          tree_find(crdt_json_tree(at->collection), buf_bytes(&key), &e);
-
-    buf_free(&key);
-    *value = e.value;
-    return is_found && value->at != NULL;
-}
-
 void site_json_check_stale_delete(struct shard *s, const struct site_named_cell *at, struct dot del)
 {
-    struct buf key = buf_new(s->config.mem), text = key;
+    struct buf key = buf_new(at->collection->mem), text = buf_new(s->config.mem);
     struct other_cell successor;
-    struct bytes value;
+    struct tree_element e;
 
-    if (s->site->has_whole_documents || !site_json_find_successor(at, &value)) return;
-    check(follow_path(at, &key));
+    if (s->site->has_whole_documents) return;
+    /* A successor is another node that now has the path of the deleted node. */
+    if (!follow_path(at, &key) || bytes_equal(buf_bytes(&key), at->name.field) ||
+        !tree_find(crdt_json_tree(at->collection), buf_bytes(&key), &e) || e.value.at == NULL) {
+        buf_free(&key);
+        return;
+    }
     crdt_json_put_value(&text, at->collection, buf_bytes(&key), JSON_CONFLICT_TEXT_MAX);
     load_other_cell(s, at->collection, buf_bytes(&key), &successor);
     const struct value_version *v = reg_visible_version(&successor.cell.reg,

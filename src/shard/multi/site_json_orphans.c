@@ -37,10 +37,7 @@ static bool find_last_child(const struct crdt_collection *b, struct bytes header
     tree_seek(&w, crdt_json_tree(b), (struct bytes){end, header_key.len + 1});
     const bool found = tree_prev(&w, &e) && e.key.len > header_key.len &&
                        memcmp(e.key.at, end, header_key.len) == 0;
-    if (found) {
-        key->len = 0;
-        buf_put(key, e.key.at, e.key.len);
-    }
+    if (found) buf_set(key, e.key);
     tree_iter_close(&w);
     return found;
 }
@@ -63,8 +60,7 @@ static void remove_last_leaf(struct shard *s, struct store_crdt_collection *sb, 
     site_json_remove_lost_edit(s, sb, buf_bytes(&key));
     while (!bytes_equal(buf_bytes(&key), top) && json_key_decode(buf_bytes(&key), &k) &&
            !find_last_child(b, k.header, &other) && crdt_json_is_attached(b, k.header, &parent)) {
-        key.len = 0;
-        buf_put(&key, parent.at, parent.len);
+        buf_set(&key, parent);
         site_collection_clean_element(s, sb, (struct cell_name){ITEM_JSON, buf_bytes(&key)});
     }
     buf_free(&key);
@@ -101,8 +97,7 @@ void site_json_clear_document(struct shard *s, struct store_crdt_collection *sb)
     while (t->count > 0) {
         tree_seek_rank(&w, t, t->count - 1);
         check(tree_next(&w, &e));
-        key.len = 0;
-        buf_put(&key, e.key.at, e.key.len);
+        buf_set(&key, e.key);
         tree_iter_close(&w);
         if (json_key_is_header(buf_bytes(&key)))
             site_collection_clean_element(s, sb, (struct cell_name){ITEM_JSON, buf_bytes(&key)});
@@ -115,8 +110,7 @@ void site_json_clear_document(struct shard *s, struct store_crdt_collection *sb)
 void site_json_clear_increments(struct shard *s, struct store_crdt_collection *sb, struct bytes key)
 {
     if (s->site->conflict_policy != CONFLICT_CRDT) return;
-    const struct cell *c = site_collection_load_cell(s->site, &sb->crdt,
-                                                     (struct cell_name){ITEM_JSON, key});
+    const struct cell *c = site_json_load_cell(s->site, &sb->crdt, key);
     if (cell_counts_as_key(&(struct cell){.counter = c->counter}))
         site_json_remove_lost_edit(s, sb, key);
 }

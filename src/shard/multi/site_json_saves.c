@@ -17,12 +17,6 @@
 #include "crdt/renewal.h"
 #include "shard/multi/site_json.h"
 
-static const struct cell *load_cell(struct shard *s, struct store_crdt_collection *sb,
-                                    struct bytes key)
-{
-    return site_collection_load_cell(s->site, &sb->crdt, (struct cell_name){ITEM_JSON, key});
-}
-
 void site_json_replace_versions(struct shard *s, struct store_crdt_collection *sb, struct bytes key,
                                 struct effect e, const struct buf *dots)
 {
@@ -90,7 +84,7 @@ static bool is_written_by_entry(const struct shard *s, const struct cell *c)
 
 static void renew_element(struct shard *s, struct store_crdt_collection *sb, struct bytes key)
 {
-    const struct cell *c = load_cell(s, sb, key);
+    const struct cell *c = site_json_load_cell(s->site, &sb->crdt, key);
     struct buf value = buf_new(sb->crdt.mem);
 
     if (is_written_by_entry(s, c)) return;
@@ -110,16 +104,14 @@ static void renew_contents(struct shard *s, struct store_crdt_collection *sb,
     for (buf_put(&stack, &container, sizeof container); stack.len > 0;) {
         stack.len -= sizeof container;
         memcpy(&container, stack.at + stack.len, sizeof container);
-        from.len = 0;
-        buf_put(&from, container.at, container.len);
+        buf_set(&from, (struct bytes){container.at, container.len});
         while (crdt_collection_first_in_range(b, ITEM_JSON, buf_bytes(&from),
                                               json_children_end(&container, &end), &key)) {
             if (key.len > container.len && crdt_json_find_container(b, buf_bytes(&key), &child))
                 buf_put(&stack, &child, sizeof child);
             renew_element(s, sb, buf_bytes(&key));
             coroutine_charge(s->config.mem, WORK_ELEMENT * crdt_collection_work_units(b, 1));
-            from.len = 0;
-            buf_put(&from, key.at, key.len);
+            buf_set(&from, buf_bytes(&key));
             buf_put_u8(&from, 0);
         }
     }
@@ -141,7 +133,7 @@ static bool find_saved_container(const struct store_crdt_collection *sb, struct 
 
 static void write_saved_node(struct shard *s, struct store_crdt_collection *sb, struct bytes node)
 {
-    const struct cell *c = load_cell(s, sb, node);
+    const struct cell *c = site_json_load_cell(s->site, &sb->crdt, node);
     struct buf value = buf_new(sb->crdt.mem);
 
     if (is_written_by_entry(s, c) && renewal_count_ordinary(&c->reg) == c->reg.n) return;
@@ -174,12 +166,12 @@ void site_json_end_save(struct shard *s, struct store_crdt_collection *sb, struc
 void site_json_mark_removal(struct shard *s, struct store_crdt_collection *sb, struct bytes node)
 {
     if (site_json_has_saves(s) && node.len > 1)
-        put_renewal(s, sb, node, load_cell(s, sb, node), BYTES_OF(""));
+        put_renewal(s, sb, node, site_json_load_cell(s->site, &sb->crdt, node), BYTES_OF(""));
 }
 
 bool site_json_remove_hidden(struct shard *s, struct store_crdt_collection *sb, struct bytes node)
 {
-    const struct reg *r = &load_cell(s, sb, node)->reg;
+    const struct reg *r = &site_json_load_cell(s->site, &sb->crdt, node)->reg;
     struct buf dots = buf_new(sb->crdt.mem);
 
     for (uint32_t i = 0; i < r->n; i++)
@@ -206,8 +198,7 @@ void site_json_remove_marks(struct shard *s, struct store_crdt_collection *sb,
            memcmp(name.field.at, start.at, start.len) == 0) {
         (void)site_json_remove_hidden(s, sb, name.field);
         coroutine_charge(s->config.mem, WORK_ELEMENT * crdt_collection_work_units(b, 1));
-        from.len = 0;
-        buf_put(&from, name.field.at, name.field.len);
+        buf_set(&from, name.field);
         buf_put_u8(&from, 0);
         name.field = buf_bytes(&from);
     }

@@ -8,11 +8,6 @@
 #include "data/json/text/value.h"
 #include "shard/multi/site_json.h"
 
-static const struct cell *load_root(struct site *site, struct crdt_collection *b)
-{
-    return site_collection_load_cell(site, b, (struct cell_name){ITEM_JSON, JSON_ROOT_KEY});
-}
-
 static bool has_version_with_header(const struct reg *root, struct bytes header_key)
 {
     struct json_prefix p;
@@ -37,7 +32,8 @@ void site_json_remove_replaced(struct shard *s, struct store_crdt_collection *sb
 
         memcpy(p.at, key.at, p.len);
         p.at[p.len] = JSON_CHILD_TAG;
-        if (!has_version_with_header(&load_root(s->site, &sb->crdt)->reg, json_header_key(&p)))
+        if (!has_version_with_header(&site_json_load_cell(s->site, &sb->crdt, JSON_ROOT_KEY)->reg,
+                                     json_header_key(&p)))
             site_json_remove_container(s, sb, p);
         from = json_children_end(&p, &end);
     }
@@ -51,16 +47,18 @@ bool site_json_is_older_than_delete(struct shard *s, struct store_crdt_collectio
         &site_collection_load_cell(s->site, &sb->crdt, CELL_DELETE_TOMBSTONE)->reg;
     if (deletes->n == 0) return false;
     const struct value_version del = deletes->at[0];
-    const struct value_version *latest = reg_visible_version(&load_root(s->site, &sb->crdt)->reg,
-                                                             0);
+    const struct value_version *latest = reg_visible_version(
+        &site_json_load_cell(s->site, &sb->crdt, JSON_ROOT_KEY)->reg, 0);
     return latest != NULL && version_is_later(&del, latest);
 }
 
 bool site_json_remove_if_older(struct shard *s, struct store_crdt_collection *sb)
 {
     if (!site_json_is_older_than_delete(s, sb)) return false;
-    const struct site_named_cell root = {
-        sb->key, {ITEM_JSON, JSON_ROOT_KEY}, load_root(s->site, &sb->crdt), &sb->crdt};
+    const struct site_named_cell root = {sb->key,
+                                         {ITEM_JSON, JSON_ROOT_KEY},
+                                         site_json_load_cell(s->site, &sb->crdt, JSON_ROOT_KEY),
+                                         &sb->crdt};
     site_json_record_lost_edit(s, &root);
     site_collection_clean_element(s, sb, root.name);
     /* A later save may still need the other nodes, so they are left as orphans. */
@@ -75,7 +73,7 @@ bool site_json_is_sibling_header(struct site *site, struct crdt_collection *b, s
     uint64_t order;
 
     if (key.len < 2 || json_key_depth(key) != 1) return false;
-    const struct reg *root = &load_root(site, b)->reg;
+    const struct reg *root = &site_json_load_cell(site, b, JSON_ROOT_KEY)->reg;
     for (uint32_t i = 0; i < root->n; i++)
         if (json_node_decode(root->at[i].value, &node, &order) && order == JSON_ORDER_WHOLE)
             return has_version_with_header(root, key);
@@ -94,7 +92,8 @@ bool site_json_can_have_siblings(const struct shard *s, const struct tree_elemen
 
 bool site_json_has_several_roots(struct shard *s, struct crdt_collection *b)
 {
-    return s->site->has_whole_documents && load_root(s->site, b)->reg.n > 1;
+    return s->site->has_whole_documents &&
+           site_json_load_cell(s->site, b, JSON_ROOT_KEY)->reg.n > 1;
 }
 
 /* Works like site_json_read_siblings(), for the loaded root of an open document. */
@@ -109,8 +108,10 @@ static struct site_named_cell open_root(struct shard *s, struct store_crdt_colle
                                         struct bytes key)
 {
     site_collection_open(s, sb, key, s->next_entry.index);
-    return (struct site_named_cell){
-        key, {ITEM_JSON, JSON_ROOT_KEY}, load_root(s->site, &sb->crdt), &sb->crdt};
+    return (struct site_named_cell){key,
+                                    {ITEM_JSON, JSON_ROOT_KEY},
+                                    site_json_load_cell(s->site, &sb->crdt, JSON_ROOT_KEY),
+                                    &sb->crdt};
 }
 
 uint32_t site_json_read_siblings(struct shard *s, struct bytes key, struct buf *out)

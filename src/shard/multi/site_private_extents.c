@@ -239,10 +239,7 @@ void site_release_queued_extent(struct shard *s)
     if (store_find(s->store, buf_bytes(&key), &item) && meta_is_crdt_collection(item.meta)) {
         site_collection_open(s, &sb, buf_bytes(&key), s->next_entry.index);
         release_in_steps(s, &sb, r);
-        if (s->site->is_stamped)
-            store_crdt_collection_stage(&sb);
-        else
-            crdt_collection_close(&sb.crdt);
+        site_collection_close(&sb, s->site->is_stamped);
     }
     buf_free(&key);
 }

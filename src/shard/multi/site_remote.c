@@ -267,7 +267,6 @@ void site_remote_on_iteration(struct shard *s, struct shard_out *out)
 void site_remote_free(struct shard *s)
 {
     end_validation(&s->site->remote);
-    buf_free(&s->site->remote.bulk_writes);
     if (!site_is_applying_entry(s)) return;
     block_unref(s->next_entry.block);
     s->next_entry.block = NULL;

@@ -31,16 +31,12 @@ struct stream_write {
 
 bool site_supports_streams(void *ctx)
 {
-    const struct meta *m = ((const struct shard *)ctx)->config.meta;
-
-    return m == NULL || m->cluster.feature_level >= META_FEATURE_MULTI_STREAMS;
+    return shard_has_feature(ctx, META_FEATURE_MULTI_STREAMS);
 }
 
 static bool writes_amendments(const struct shard *s)
 {
-    const struct meta *m = s->config.meta;
-
-    return (m == NULL || m->cluster.feature_level >= META_FEATURE_AMENDMENTS) &&
+    return shard_has_feature(s, META_FEATURE_AMENDMENTS) &&
            !IS_MUTANT(s->config.mutant, site_stream_returns);
 }
 
@@ -152,8 +148,7 @@ static bool load_owner(struct stream_write *w, struct stream_key key)
     if (!stream_find_element(w->tree, &key, &element)) return false;
     const struct bytes value = key.part == PART_GROUPS ? stream_group_decode(element.value).position
                                                        : element.value;
-    w->value.len = 0;
-    buf_put(&w->value, value.at, value.len);
+    buf_set(&w->value, value);
     return true;
 }
 
@@ -193,8 +188,7 @@ static void remove_scope(struct stream_write *w, struct stream_key scope)
         stream_seek(&walk, w->tree, &scope);
         found = stream_walk_next(&walk);
         if (found) {
-            consumer.len = 0;
-            buf_put(&consumer, walk.key.consumer.at, walk.key.consumer.len);
+            buf_set(&consumer, walk.key.consumer);
             key.consumer = buf_bytes(&consumer);
             key.id = walk.key.id;
         }

@@ -203,8 +203,7 @@ static bool remove_elements_older_than_del(struct shard *s, struct store_crdt_co
         }
         if (name.type == ITEM_JSON && name.field.len == 1) (void)site_json_remove_if_older(s, sb);
         x->type = name.type;
-        x->field.len = 0;
-        buf_put(&x->field, name.field.at, name.field.len);
+        buf_set(&x->field, name.field);
         /* Continue after this element next time. Appending a zero byte to its name gives
          * the next possible name in sort order. */
         buf_put_u8(&x->field, 0);
@@ -265,10 +264,7 @@ bool site_collection_clean_up(struct shard *s, struct bytes key, struct stable_p
     /* Removing one collection can also make a collection of another type visible. */
     if (s->site->is_stamped)
         site_report_collection_change(s, &(struct effect){.kind = EFFECT_REMOVE, .key = sb.key});
-    if (swept || (any && !searched))
-        store_crdt_collection_stage(&sb);
-    else
-        crdt_collection_close(&sb.crdt);
+    site_collection_close(&sb, swept || (any && !searched));
     buf_free(&scratch);
     return any;
 }

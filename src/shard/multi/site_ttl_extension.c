@@ -171,7 +171,6 @@ static void rewrite_with_longer_ttl(struct shard *s, const struct site_ttl_exten
 
 static void apply_extension(struct shard *s, const struct site_ttl_extension *x)
 {
-    struct shard_reply_condition condition;
     struct visible_state shown;
     struct item item;
 
@@ -181,7 +180,7 @@ static void apply_extension(struct shard *s, const struct site_ttl_extension *x)
         find_missed_version(s, &s->site->cell, x, NULL) != NULL &&
         cell_visible_state(&s->site->cell, x->written_ms, &shown))
         rewrite_with_longer_ttl(s, x, &shown);
-    evaluation_end_entry(s, READ_ANY, &condition);
+    shard_end_entry(s);
 }
 
 bool site_apply_ttl_extensions(struct shard *s)
@@ -207,5 +206,4 @@ void site_ttl_extensions_free(struct shard *s)
 
     while (n > 0)
         buf_free(&all[--n].key);
-    buf_free(&s->site->ttl_extensions);
 }

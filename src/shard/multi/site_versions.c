@@ -87,9 +87,10 @@ void site_context_format(const struct shard *s, struct bytes key, const struct s
     buf_free(&bytes);
 }
 
-/* Replies with the context for VSET and VDEL: the encoded ids of the versions in `r`. */
-static void reply_context(const struct shard *s, struct bytes key, const struct reg *r,
-                          struct reply *reply)
+/* Begins the reply to VGET, which `n` values must follow. The reply starts with the context for
+ * VSET and VDEL: the encoded ids of the versions in `r`. */
+static void begin_versions_reply(const struct shard *s, const struct command_call *call,
+                                 const struct reg *r, uint32_t n)
 {
     struct buf text = buf_new(s->config.mem);
     struct site_context c = {.n = 0};
@@ -98,8 +99,10 @@ static void reply_context(const struct shard *s, struct bytes key, const struct 
      * context), so a VSET with that list will not replace them. */
     for (; c.n < r->n && c.n < SITE_CONTEXT_MAX; c.n++)
         c.dots[c.n] = context_dot(&r->at[c.n]);
-    site_context_format(s, key, &c, &text);
-    reply_bulk(reply, buf_bytes(&text));
+    site_context_format(s, call->args[1], &c, &text);
+    reply_array(call->reply, 2);
+    reply_bulk(call->reply, buf_bytes(&text));
+    reply_array(call->reply, n);
     buf_free(&text);
 }
 
@@ -208,14 +211,6 @@ static uint32_t drop_duplicate_values(const struct value_version **at, uint32_t 
     return n_unique;
 }
 
-static void reply_merged_value(struct site *site, const struct visible_state *shown,
-                               struct reply *reply)
-{
-    reply_array(reply, 1);
-    reply_bulk(reply, merged_cell_value(&site->cell, shown, ITEM_STRING, site->now.ms,
-                                        &site->merged_value));
-}
-
 /* Loads the CRDT state of a string key into site->cell. If the key is a collection,
  * replies WRONGTYPE and returns false. */
 static bool load_string(struct shard *s, struct bytes key, struct reply *reply)
@@ -252,9 +247,7 @@ static void reply_distinct_values(struct shard *s, const struct command_call *ca
     for (uint32_t i = 0; i < n; i++)
         bytes += sibling_size(at[i]->value.len);
     if (has_reply_space(call, bytes)) {
-        reply_array(call->reply, 2);
-        reply_context(s, call->args[1], r, call->reply);
-        reply_array(call->reply, n);
+        begin_versions_reply(s, call, r, n);
         for (uint32_t i = 0; i < n; i++) {
             struct bytes value = at[i]->value;
             site_read_large_value(s, call->args[1], &value);
@@ -270,8 +263,7 @@ static const struct cell *load_json_node(struct shard *s, struct bytes key, stru
     struct store_crdt_collection sb;
 
     site_collection_open(s, &sb, key, s->next_entry.index);
-    const struct cell *c = site_collection_load_cell(s->site, &sb.crdt,
-                                                     (struct cell_name){ITEM_JSON, tree_key});
+    const struct cell *c = site_json_load_cell(s->site, &sb.crdt, tree_key);
     crdt_collection_close(&sb.crdt);
     return c;
 }
@@ -306,9 +298,7 @@ static void reply_json_versions(struct shard *s, const struct command_call *call
     for (uint32_t i = 0; i < n; i++)
         bytes += sibling_size(at[i]->value.len);
     if (has_reply_space(call, bytes)) {
-        reply_array(call->reply, 2);
-        reply_context(s, call->args[1], &c->reg, call->reply);
-        reply_array(call->reply, n);
+        begin_versions_reply(s, call, &c->reg, n);
         for (uint32_t i = 0; i < n; i++)
             reply_json_value(s->config.mem, at[i]->value, call->reply);
     }
@@ -323,10 +313,7 @@ static void reply_documents(struct shard *s, const struct command_call *call)
     struct bytes text;
 
     if (has_reply_space(call, texts.len + n * sibling_size(0))) {
-        reply_array(call->reply, 2);
-        reply_context(s, call->args[1], &load_json_node(s, call->args[1], JSON_ROOT_KEY)->reg,
-                      call->reply);
-        reply_array(call->reply, n);
+        begin_versions_reply(s, call, &load_json_node(s, call->args[1], JSON_ROOT_KEY)->reg, n);
         for (struct cursor in = cursor_of(buf_bytes(&texts)); get_blob(&in, &text);)
             reply_bulk(call->reply, text);
     }
@@ -340,20 +327,19 @@ static void reply_versions(void *ctx, const struct command_call *call, struct by
     const struct reg *r = &site->cell.reg;
     struct visible_state shown;
 
-    if (tree_key.len > 0 && site->has_whole_documents) {
-        reply_documents(s, call);
-        return;
-    }
     if (tree_key.len > 0) {
-        reply_json_versions(s, call, tree_key);
+        if (site->has_whole_documents)
+            reply_documents(s, call);
+        else
+            reply_json_versions(s, call, tree_key);
         return;
     }
     if (!load_string(s, call->args[1], call->reply)) return;
     if (cell_visible_state(&site->cell, site->now.ms, &shown) &&
         (shown.has_increments || (r->n > 1 && merged_value_is_lossless(r, site->now.ms)))) {
-        reply_array(call->reply, 2);
-        reply_context(s, call->args[1], r, call->reply);
-        reply_merged_value(site, &shown, call->reply);
+        begin_versions_reply(s, call, r, 1);
+        reply_bulk(call->reply, merged_cell_value(&site->cell, &shown, ITEM_STRING, site->now.ms,
+                                                  &site->merged_value));
     } else {
         reply_distinct_values(s, call);
     }
@@ -598,8 +584,7 @@ void site_record_merge_error(struct shard *s, struct bytes key, struct bytes why
         site_record_conflict(s, key, CELL_STRING, &s->site->cell.reg, &(struct value_version){0});
         conflict = find_conflict(s, key);
     }
-    conflict->script_error.len = 0;
-    buf_put(&conflict->script_error, why.at, why.len);
+    buf_set(&conflict->script_error, why);
 }
 
 /* Returns whether the user of the current request may read the conflict's key. */

@@ -6,7 +6,6 @@
 #include "base/mutation.h"
 #include "shard/evict/evictor.h"
 #include "shard/multi/site.h"
-#include "shard/replica/corruption.h"
 #include "shard/reshard/hooks.h"
 
 void site_report_collection_change(struct shard *s, const struct effect *e)

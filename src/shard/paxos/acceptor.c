@@ -8,9 +8,6 @@
 #include "data/type.h"
 #include "meta/meta.h"
 #include "replication/paxos/witness.h"
-#include "shard/mirror/mirror.h"
-#include "shard/replica/corruption.h"
-#include "shard/reshard/seal_exchange.h"
 #include "shard/rtt.h"
 
 enum {
@@ -161,9 +158,7 @@ static struct request_slot hash_slot_of_request(const struct shard_request *q)
 
 bool acceptor_supports_collections(const struct shard *s)
 {
-    const struct meta *m = s->config.meta;
-
-    return m == NULL || m->cluster.feature_level >= META_FEATURE_PAXOS_COLLECTIONS;
+    return shard_has_feature(s, META_FEATURE_PAXOS_COLLECTIONS);
 }
 
 bool acceptor_is_in_request_slot(const struct shard *s, struct bytes key)
@@ -219,17 +214,14 @@ void acceptor_begin_proposal(struct shard *s, struct wall_time now, uint32_t slo
 
 void acceptor_end_proposal(struct shard *s)
 {
-    struct shard_reply_condition condition;
-
-    evaluation_end_entry(s, READ_ANY, &condition);
+    shard_end_entry(s);
     paxos_ticket_release(s->acceptor->core, s->acceptor->ticket);
 }
 
-/* Returns whether a MODE paxos replica must catch up before it can find all inherited ids. */
-static /* All inherited ids were written before the cutover or the promotion, so catching up once after
- * that is enough. A promotion changes the import token. */
-    bool
-    awaits_inherited_ids(struct shard *s)
+/* Returns whether a MODE paxos replica must catch up before it can find all inherited ids. All
+ * inherited ids were written before the cutover or the promotion, so catching up once after that is
+ * enough. A promotion changes the import token. */
+static bool awaits_inherited_ids(struct shard *s)
 {
     if (!dedup_may_have_inherited_ids(s)) return false;
     struct acceptor *a = s->acceptor;
@@ -307,25 +299,18 @@ static enum shard_refusal run_read(struct shard *s, const struct shard_request *
     return SHARD_ACCEPTED;
 }
 
-static bool has_command_flag(const struct shard_request *q, uint32_t flag)
-{
-    for (uint32_t i = 0; i < q->n_commands; i++)
-        if (q->commands[i]->flags & flag) return true;
-    return false;
-}
-
 enum shard_refusal acceptor_run_request(struct shard *s, const struct shard_request *q,
                                         struct reply *reply,
                                         struct shard_reply_condition *condition)
 {
     const struct request_slot keys = hash_slot_of_request(q);
-    const bool writes = has_command_flag(q, CF_WRITE);
+    const bool writes = shard_request_has_flag(q, CF_WRITE);
 
     *condition = (struct shard_reply_condition){0};
     if (keys.is_cross_slot) return accept_with_error(s, reply, ERROR_BUCKETS);
     if (is_flushall(q) && shard_mirror_refusal(s, q) != ERROR_NONE)
         return accept_with_error(s, reply, shard_mirror_refusal(s, q));
-    if (has_command_flag(q, CF_FANOUT) && !paxos_may_confirm_range_read(s->acceptor->core))
+    if (shard_request_has_flag(q, CF_FANOUT) && !paxos_may_confirm_range_read(s->acceptor->core))
         return SHARD_BUSY;
     if (!keys.has_keys && is_flushall(q) && acceptor_flush_hits_corruption(s, q))
         return SHARD_CORRUPT;
@@ -416,7 +401,7 @@ void acceptor_on_peer_change(struct shard *s, struct server_id peer, bool lost, 
     const bool was_connected = paxos_is_peer_connected(s->acceptor->core, peer);
     if (up) paxos_on_peer_connected(s->acceptor->core, peer);
     if (!was_connected && paxos_is_peer_connected(s->acceptor->core, peer))
-        acceptor_request_resync(s);
+        s->acceptor->resync.is_requested = true;
 }
 
 static bool deliver_message(struct shard *s, struct server_id from, struct bytes body,
@@ -505,19 +490,16 @@ void acceptor_on_iteration(struct shard *s, struct shard_out *out)
     if (!s->is_ready || s->steps.is_suspended) return;
     const struct log_index logged = raft_last_index(s->raft);
     deliver_held_messages(s);
-    const struct meta *m = s->config.meta;
     const struct paxos_network network = {
         .rtt_ns = shard_rtt_ns(s),
-        .has_turns = m == NULL || m->cluster.feature_level >= META_FEATURE_PAXOS_CONTENTION};
+        .has_turns = shard_has_feature(s, META_FEATURE_PAXOS_CONTENTION)};
     update_log_id(s);
     paxos_begin_iteration(a->core, &network, s->now);
     paxos_on_durable(a->core, s->applied);
     const struct instant caught_up_to = a->catch_up.done;
     acceptor_catch_up_on_iteration(s);
     out->progressed |= a->catch_up.done.ns != caught_up_to.ns;
-    const struct instant resync_at = acceptor_resync_on_iteration(s);
-    if (resync_at.ns != 0 && (out->wake.ns == 0 || resync_at.ns < out->wake.ns))
-        out->wake = resync_at;
+    shard_out_wake_by(out, acceptor_resync_on_iteration(s));
     acceptor_sweep_on_iteration(s);
     a->is_refusing = !a->had_space && paxos_has_backlog(a->core);
     paxos_end_iteration(a->core, s->now, &p);
@@ -541,6 +523,5 @@ void acceptor_on_iteration(struct shard *s, struct shard_out *out)
     out->leaderless_msgs = a->out_msgs;
     out->n_leaderless_msgs = p.n_msgs;
     out->progressed = out->progressed || p.progressed;
-    if (p.wake_at.ns != 0 && (out->wake.ns == 0 || p.wake_at.ns < out->wake.ns))
-        out->wake = p.wake_at;
+    shard_out_wake_by(out, p.wake_at);
 }

@@ -191,8 +191,6 @@ enum error_code acceptor_write_mirrored(struct shard *s, const struct command_ca
 /* ---- acceptor_range.c ---- */
 /* Returns whether all servers support the messages SURVEY and BALLOTS. */
 bool acceptor_supports_surveys(const struct shard *s);
-/* Makes the replica fetch the writes that no owner resends (acceptor_resync.c). */
-void acceptor_request_resync(struct shard *s);
 /* Continues that work. Returns when to call again, or 0. */
 struct instant acceptor_resync_on_iteration(struct shard *s);
 /* Continues the work that shard_has_caught_up() has requested. */

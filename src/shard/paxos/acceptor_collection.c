@@ -248,10 +248,7 @@ static uint64_t get_size_bound(const struct acceptor *a, struct bytes key)
 
 static void set_size_bound(struct acceptor *a, struct bytes key, uint64_t bytes)
 {
-    if (a->size_bounds.count == SIZE_BOUNDS_MAX) {
-        hmap_free(&a->size_bounds);
-        a->size_bounds = hmap_new(a->grown_keys.mem);
-    }
+    if (a->size_bounds.count == SIZE_BOUNDS_MAX) hmap_free(&a->size_bounds);
     (void)hmap_put(&a->size_bounds, hash64(key), (void *)(uintptr_t)bytes);
 }
 

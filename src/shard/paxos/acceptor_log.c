@@ -8,9 +8,9 @@
  * confirms no read of the key, and neither sends nor accepts a copy of the key's hash slot. */
 #include "base/hash.h"
 #include "base/mutation.h"
+#include "crdt/array_insert.h"
 #include "data/type.h"
 #include "shard/paxos/acceptor.h"
-#include "shard/replica/corruption.h"
 #include "shard/replica/relog.h"
 #include "shard/replica/repair.h"
 #include "shard/reshard/batch.h"
@@ -319,6 +319,12 @@ struct slot_item {
     struct item item;
 };
 
+/* The items that another replica has listed. */
+struct slot_list {
+    struct slot_item *at;
+    uint32_t n, cap;
+};
+
 struct slot_walk {
     struct shard *s;
     uint32_t slot;
@@ -386,31 +392,21 @@ static bool has_corrupt_item(struct shard *s, uint32_t slot)
     return store_clear_failures_since(s->store, failures);
 }
 
-static const struct slot_item *find_slot_item(const struct slot_item *list, uint32_t n,
+static const struct slot_item *find_slot_item(const struct slot_list *list,
                                               struct key_position place, struct bytes key)
 {
-    uint32_t from = 0, to = n;
+    uint32_t from = 0, to = list->n;
 
     while (from < to) {
         const uint32_t middle = from + (to - from) / 2;
-        if (list[middle].place.v < place.v)
+        if (list->at[middle].place.v < place.v)
             from = middle + 1;
         else
             to = middle;
     }
-    for (; from < n && list[from].place.v == place.v; from++)
-        if (bytes_equal(list[from].key, key)) return &list[from];
+    for (; from < list->n && list->at[from].place.v == place.v; from++)
+        if (bytes_equal(list->at[from].key, key)) return &list->at[from];
     return NULL;
-}
-
-static struct slot_item *grow_item_list(struct mem *mem, struct slot_item *list, uint32_t n,
-                                        uint32_t *cap)
-{
-    if (n < *cap) return list;
-    const uint32_t more = *cap == 0 ? 64 : 2 * *cap;
-    list = mem_resize(mem, list, *cap * sizeof *list, more * sizeof *list);
-    *cap = more;
-    return list;
 }
 
 /* Returns the logged write that stores the key `k`, which another replica has sent. The caller
@@ -460,18 +456,14 @@ static bool decode_slot_item(struct cursor *in, uint32_t slot, struct slot_item 
 /* Parses a list of a hash slot's items, as written by encode_slot_inventory() or
  * encode_slot_state(). Returns false if the list is malformed. */
 static bool decode_item_list(struct mem *mem, struct bytes text, uint32_t slot,
-                             struct slot_item **list, uint32_t *n, uint32_t *cap)
+                             struct slot_list *list)
 {
-    struct cursor in = cursor_of(text);
-
-    *list = NULL;
-    *n = *cap = 0;
-    while (cursor_remaining(&in) > 0) {
+    for (struct cursor in = cursor_of(text); cursor_remaining(&in) > 0;) {
         struct slot_item k = {.has_value = false};
         if (!decode_slot_item(&in, slot, &k)) return false;
-        if (*n > 0 && k.place.v < (*list)[*n - 1].place.v) return false;
-        *list = grow_item_list(mem, *list, *n, cap);
-        (*list)[(*n)++] = k;
+        if (list->n > 0 && k.place.v < list->at[list->n - 1].place.v) return false;
+        list->at = array_insert_gap(mem, list->at, &list->n, &list->cap, list->n, sizeof k);
+        list->at[list->n - 1] = k;
     }
     return true;
 }
@@ -494,8 +486,7 @@ static void encode_value(struct shard *s, struct bytes key, const struct item *i
 struct slot_copy {
     struct shard *s;
     uint32_t slot;
-    const struct slot_item *list;
-    uint32_t n;
+    const struct slot_list *list;
     struct buf *out;
 };
 
@@ -506,7 +497,7 @@ static void encode_slot_items(const void *arg)
     acceptor_encode_source_items(c->s, c->slot, c->out);
     for (struct slot_walk w = slot_walk_begin(c->s, c->slot); slot_walk_next(&w);) {
         const struct item *item = &w.current.item;
-        const struct slot_item *k = find_slot_item(c->list, c->n, w.current.place, w.current.key);
+        const struct slot_item *k = find_slot_item(c->list, w.current.place, w.current.key);
         const bool has = k != NULL && bytes_equal(k->meta, w.current.meta);
         encode_slot_item(c->out, &w.current, !has);
         if (has) continue;
@@ -525,15 +516,13 @@ static bool encode_slot_state(void *ctx, uint32_t slot, struct bytes known, stru
 {
     struct shard *s = ctx;
     const uint64_t failures = store_read_failure_count(s->store);
-    struct slot_item *list;
-    uint32_t n, cap;
+    struct slot_list list = {0};
 
-    const bool ok = decode_item_list(mem_temporary(s->config.mem), known, slot, &list, &n, &cap);
+    const bool ok = decode_item_list(mem_temporary(s->config.mem), known, slot, &list);
     if (ok)
-        (void)store_try_read(s->store, encode_slot_items,
-                             &(struct slot_copy){s, slot, list, n, out});
+        (void)store_try_read(s->store, encode_slot_items, &(struct slot_copy){s, slot, &list, out});
     s->acceptor->work += out->len / BYTES_PER_WORK;
-    mem_free(mem_temporary(s->config.mem), list, cap * sizeof *list);
+    mem_free(mem_temporary(s->config.mem), list.at, list.cap * sizeof *list.at);
     if (!store_clear_failures_since(s->store, failures)) return ok;
     repair_on_refused_transfer(s);
     return false;
@@ -545,13 +534,13 @@ static bool find_local_item(struct shard *s, const struct slot_item *k, struct i
                         : store_find(s->store, k->key, out);
 }
 
-static bool is_any_value_missing(struct shard *s, const struct slot_item *list, uint32_t n)
+static bool is_any_value_missing(struct shard *s, const struct slot_list *list)
 {
     struct item item;
 
-    for (uint32_t i = 0; i < n; i++)
-        if (!list[i].has_value &&
-            (!find_local_item(s, &list[i], &item) || !bytes_equal(item.meta, list[i].meta)))
+    for (uint32_t i = 0; i < list->n; i++)
+        if (!list->at[i].has_value &&
+            (!find_local_item(s, &list->at[i], &item) || !bytes_equal(item.meta, list->at[i].meta)))
             return true;
     return false;
 }
@@ -559,15 +548,14 @@ static bool is_any_value_missing(struct shard *s, const struct slot_item *list, 
 /* Deletes the items of a hash slot that are not in `list`, the sender's complete list for
  * that slot. The keys are collected first, because the store must not change during a
  * scan. */
-static void delete_unlisted_items(struct shard *s, uint32_t slot, const struct slot_item *list,
-                                  uint32_t n)
+static void delete_unlisted_items(struct shard *s, uint32_t slot, const struct slot_list *list)
 {
     struct slot_walk w = slot_walk_begin(s, slot);
     struct buf deleted = buf_new(mem_temporary(s->config.mem));
     struct effect e = {.kind = EFFECT_DELETE};
 
     while (slot_walk_next(&w)) {
-        if (find_slot_item(list, n, w.current.place, w.current.key) != NULL) continue;
+        if (find_slot_item(list, w.current.place, w.current.key) != NULL) continue;
         buf_put_u8(&deleted,
                    w.current.is_system ? EFFECT_SYSTEM : acceptor_clear_flags(w.current.item.type));
         buf_put_blob(&deleted, w.current.key);
@@ -604,27 +592,26 @@ static enum paxos_log_result install_slot_state(void *ctx, const struct paxos_st
                                                 struct bytes state)
 {
     struct shard *s = ctx;
-    struct slot_item *list;
-    uint32_t n, cap;
+    struct slot_list list = {0};
     enum paxos_log_result result = PAXOS_LOG_MALFORMED;
     struct bytes source_items;
 
     if (!acceptor_split_source_items(&state, &source_items)) return result;
-    if (decode_item_list(mem_temporary(s->config.mem), state, stamp->slot, &list, &n, &cap))
+    if (decode_item_list(mem_temporary(s->config.mem), state, stamp->slot, &list))
         result = !can_log_remote_entry(s) || has_corrupt_item(s, stamp->slot) ? PAXOS_LOG_FULL
-                 : is_any_value_missing(s, list, n) ? PAXOS_LOG_VALUE_MISSING
-                                                    : PAXOS_LOG_OK;
+                 : is_any_value_missing(s, &list) ? PAXOS_LOG_VALUE_MISSING
+                                                  : PAXOS_LOG_OK;
     if (result == PAXOS_LOG_OK) {
         evaluation_begin_entry(s, s->wall);
         acceptor_stamp_entry(s, stamp, false);
         acceptor_install_source_items(s, source_items);
-        delete_unlisted_items(s, stamp->slot, list, n);
-        for (uint32_t i = 0; i < n; i++)
-            install_changed_item(s, &list[i]);
+        delete_unlisted_items(s, stamp->slot, &list);
+        for (uint32_t i = 0; i < list.n; i++)
+            install_changed_item(s, &list.at[i]);
         end_remote_entry(s);
-        s->acceptor->work += n + state.len / BYTES_PER_WORK;
+        s->acceptor->work += list.n + state.len / BYTES_PER_WORK;
     }
-    mem_free(mem_temporary(s->config.mem), list, cap * sizeof *list);
+    mem_free(mem_temporary(s->config.mem), list.at, list.cap * sizeof *list.at);
     return result;
 }
 

@@ -22,10 +22,11 @@ static void run_acceptor_receive(const void *arg)
     *m->is_valid = acceptor_receive(m->s, m->from, m->body, m->block, m->has_space);
 }
 
-static bool receive_or_halt(struct shard *s, struct server_id from, struct bytes body,
-                            struct block *block, bool has_space)
+static bool receive(struct shard *s, struct server_id from, struct bytes body, struct block *block,
+                    bool has_space, struct wall_time wall)
 {
     bool is_valid = true;
+    (void)wall;
 
     (void)corruption_run_or_halt(
         s, run_acceptor_receive,
@@ -82,13 +83,6 @@ static struct kv_job *create_digest_job(struct shard *s)
 static enum shard_refusal check_can_serve(const struct shard *s)
 {
     return UNLIKELY(s->relog != NULL) && relog_is_pending(s) ? SHARD_NOT_READY : SHARD_ACCEPTED;
-}
-
-static bool receive(struct shard *s, struct server_id from, struct bytes body, struct block *block,
-                    bool has_space, struct wall_time wall)
-{
-    (void)wall;
-    return receive_or_halt(s, from, body, block, has_space);
 }
 
 /* A read asks the other replicas only about the keys that it has found, and this replica may lack

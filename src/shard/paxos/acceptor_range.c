@@ -2,7 +2,6 @@
 /* MODE paxos requests that cover a range of hash slots: reads that scan or count keys, backups and
  * FLUSHALL. A survey (replication/paxos/survey.c) confirms with a majority that this replica has
  * missed no write in the range. */
-#include "base/hash.h"
 #include "base/mutation.h"
 #include "base/text.h"
 #include "meta/meta.h"
@@ -25,9 +24,7 @@ void acceptor_record_scan(struct shard *s, struct key_position from, const struc
 
 bool acceptor_supports_surveys(const struct shard *s)
 {
-    const struct meta *m = s->config.meta;
-
-    return m == NULL || m->cluster.feature_level >= META_FEATURE_SURVEY;
+    return shard_has_feature(s, META_FEATURE_SURVEY);
 }
 
 void acceptor_confirm_range(struct shard *s, const struct shard_request *q, uint32_t first,

@@ -12,7 +12,6 @@
 #include "base/mutation.h"
 #include "meta/reshard.h"
 #include "shard/paxos/acceptor.h"
-#include "shard/replica/corruption.h"
 #include "shard/replica/replica_budget.h"
 #include "shard/rtt.h"
 
@@ -24,11 +23,6 @@ enum {
     /* The interval if no miss is suspected. A member may have failed without notice. */
     SLOTS_IDLE_INTERVAL_MS = 10000,
 };
-
-void acceptor_request_resync(struct shard *s)
-{
-    s->acceptor->resync.is_requested = true;
-}
 
 bool shard_awaits_first_resync(const struct shard *s)
 {

@@ -77,12 +77,8 @@ static void log_fence(struct shard *s, uint64_t round, bool replaces)
     buf_put_u64(&value, round);
     buf_put_u64(&value, paxos_epoch(s->acceptor->core));
     buf_put_u32(&value, meta_reshard_sending_replica(s->config.meta, s->config.group).v);
-    effect_encode(&effects,
-                  &(struct effect){.kind = EFFECT_PUT,
-                                   .flags = EFFECT_SYSTEM | (replaces ? 0 : EFFECT_CREATED),
-                                   .type = ITEM_STRING,
-                                   .key = fence_key,
-                                   .value = buf_bytes(&value)});
+    const struct effect e = system_item_put(fence_key, buf_bytes(&value), !replaces);
+    effect_encode(&effects, &e);
     if (shard_propose_effects(s, buf_bytes(&effects), &condition) == SHARD_ACCEPTED)
         acceptor_load_fence(s);
     buf_free(&value);

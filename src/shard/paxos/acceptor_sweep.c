@@ -10,28 +10,20 @@
  * Below feature level 4 there is no census, and step 3 acquires every slot. */
 #include "base/mutation.h"
 #include "shard/paxos/acceptor.h"
-#include "shard/replica/corruption.h"
 #include "shard/replica/repair.h"
-
-static uint64_t write_empty_entry(struct shard *s, uint32_t slot)
-{
-    struct shard_reply_condition condition;
-
-    acceptor_begin_proposal(s, s->wall, slot);
-    evaluation_end_entry(s, READ_ANY, &condition);
-    return s->acceptor->ticket;
-}
 
 /* Starts to confirm with a majority that this server still owns a hash slot, which
  * another server may have acquired meanwhile. An empty slot needs only a read; any other
  * needs a write. Returns the id (ticket) for paxos_ticket_outcome(). */
 static uint64_t confirm_ownership(struct shard *s, const struct acceptor_sweep_slot *b)
 {
-    const struct bytes nothing = {NULL, 0};
     struct paxos *core = s->acceptor->core;
 
-    if (b->must_write || !paxos_slot_is_empty(core, b->slot)) return write_empty_entry(s, b->slot);
-    return paxos_confirm_read(core, b->slot, nothing, s->now);
+    if (!b->must_write && paxos_slot_is_empty(core, b->slot))
+        return paxos_confirm_read(core, b->slot, (struct bytes){NULL, 0}, s->now);
+    acceptor_begin_proposal(s, s->wall, b->slot);
+    shard_end_entry(s);
+    return s->acceptor->ticket;
 }
 
 /* Continues to acquire and confirm one hash slot. Returns true when the slot is done. */
@@ -53,8 +45,9 @@ static bool advance_slot(struct shard *s, struct acceptor_sweep_slot *b)
     return !b->must_write;
 }
 
-static void stop_sweep(struct acceptor *a)
+void acceptor_sweep_cancel(struct shard *s)
 {
+    struct acceptor *a = s->acceptor;
     struct acceptor_sweep *w = &a->sweep;
 
     for (uint32_t i = 0; i < w->n_in_flight; i++)
@@ -101,9 +94,9 @@ void acceptor_sweep_on_iteration(struct shard *s)
     if (!w->active || raft_may_propose(s->raft) != RAFT_PROPOSED) return;
     /* The membership has changed, so cancel this pass over the hash slots. The caller of
      * shard_start_slot_sweep() will start a new one. */
-    if (w->epoch != paxos_epoch(a->core)) stop_sweep(a);
+    if (w->epoch != paxos_epoch(a->core)) acceptor_sweep_cancel(s);
     /* A corrupt replica cannot finish, and would keep preempting the replica that takes over. */
-    if (shard_service(s) == SERVICE_WITHHELD && shard_is_corrupt(s)) stop_sweep(a);
+    if (shard_service(s) == SERVICE_WITHHELD && shard_is_corrupt(s)) acceptor_sweep_cancel(s);
     if (!w->active) return;
     if (w->phase == SWEEP_TAKES_CENSUS) advance_census(s, w);
     for (uint32_t i = 0; i < w->n_in_flight; i++)
@@ -126,16 +119,11 @@ void acceptor_sweep_on_iteration(struct shard *s)
     w->last_completed = w->last_started;
 }
 
-void acceptor_sweep_cancel(struct shard *s)
-{
-    stop_sweep(s->acceptor);
-}
-
 uint64_t shard_start_slot_sweep(struct shard *s, uint32_t first, uint32_t last)
 {
     struct acceptor_sweep *w = &s->acceptor->sweep;
 
-    stop_sweep(s->acceptor);
+    acceptor_sweep_cancel(s);
     w->active = true;
     w->epoch = paxos_epoch(s->acceptor->core);
     w->next_slot = IS_MUTANT(s->config.mutant, paxos_sweep) ? last + 1 : first;

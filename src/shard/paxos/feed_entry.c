@@ -3,7 +3,6 @@
  * feed_entry.h. */
 #include "shard/paxos/feed_entry.h"
 
-#include "base/hash.h"
 #include "base/mutation.h"
 #include "shard/paxos/acceptor.h"
 #include "shard/replica/replica_budget.h"

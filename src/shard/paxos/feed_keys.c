@@ -21,11 +21,9 @@ struct feed_keys feed_keys_new(struct mem *mem)
 
 void feed_keys_free(struct feed_keys *keys)
 {
-    uint64_t at = 0, slot;
-    void *value;
+    uint64_t at = 0;
 
-    while (hmap_next(&keys->slots, &at, &slot, &value)) {
-        struct slot_keys *b = value;
+    for (struct slot_keys *b; (b = hmap_next_value(&keys->slots, &at)) != NULL;) {
         buf_free(&b->names);
         buf_free(&b->effects);
         mem_free(keys->mem, b, sizeof *b);
@@ -122,11 +120,8 @@ void feed_keys_read_stale(struct feed_keys *keys, struct shard *s, uint64_t comp
 
 void feed_keys_put_effects(const struct feed_keys *keys, struct buf *out)
 {
-    uint64_t at = 0, slot;
-    void *value;
+    uint64_t at = 0;
 
-    while (hmap_next(&keys->slots, &at, &slot, &value)) {
-        const struct slot_keys *b = value;
+    for (const struct slot_keys *b; (b = hmap_next_value(&keys->slots, &at)) != NULL;)
         buf_put(out, b->effects.at, b->effects.len);
-    }
 }

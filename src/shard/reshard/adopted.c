@@ -46,19 +46,9 @@ void adopted_mark_entry(struct shard *s, struct bytes prefix)
     if (prefix.len == 0 || s->next_entry.buf.len > 0 ||
         s->config.meta->cluster.feature_level < META_FEATURE_FULL_FEED)
         return;
-    s->ops->emit_effect(s, &(struct effect){.kind = EFFECT_PUT,
-                                            .flags = EFFECT_SYSTEM | EFFECT_CREATED,
-                                            .type = ITEM_STRING,
-                                            .key = key});
+    shard_emit_system_item(s, key, (struct bytes){NULL, 0}, true);
     s->ops->emit_effect(
         s, &(struct effect){.kind = EFFECT_DELETE, .flags = EFFECT_SYSTEM, .key = key});
-}
-
-static bool has_prefix(struct bytes name, struct bytes prefix)
-{
-    struct bytes own;
-
-    return prefix.len == 0 || (meta_key_prefix(name, &own) && bytes_equal(own, prefix));
 }
 
 static bool collect_key_deletion(void *ctx, struct key_position place, struct bytes key,
@@ -70,7 +60,7 @@ static bool collect_key_deletion(void *ctx, struct key_position place, struct by
                              .key = key};
 
     (void)place;
-    if (has_prefix(key, p->prefix)) effect_encode(p->deletions, &e);
+    if (prefix_covers_key(p->prefix, key)) effect_encode(p->deletions, &e);
     return true;
 }
 
@@ -108,23 +98,19 @@ static struct key_position delete_moved_locks(struct shard *s, struct key_positi
                                               struct bytes prefix)
 {
     uint8_t copy[SYSTEM_KEY_MAX];
-    struct key_position at;
+    struct key_walk w = {.at = from, .steps = WALK_UNLIMITED};
     struct bytes key;
     struct item item;
 
-    for (uint32_t steps = 0, skip = 0;
-         store_next_key(s->store, from, skip, &at, &key, &item) && key.at[0] == SYSTEM_LOCK;
+    for (uint32_t steps = 0; store_walk(s->store, &w, &key, &item) && key.at[0] == SYSTEM_LOCK;
          steps++) {
-        if (at.v != from.v && steps >= SCAN_STEPS) return at;
-        if (at.v != from.v) skip = 0;
-        from = at;
+        if (w.at.v != from.v && steps >= SCAN_STEPS) return w.at;
+        from = w.at;
         const struct bytes name = {memcpy(copy, key.at + 1, key.len - 1), key.len - 1};
-        if (has_prefix(name, prefix)) {
-            adopted_mark_entry(s, prefix);
-            lock_remove(s, name);
-        } else {
-            skip++;
-        }
+        if (!prefix_covers_key(prefix, name)) continue;
+        adopted_mark_entry(s, prefix);
+        lock_remove(s, name);
+        w.skip--;
     }
     return (struct key_position){ADOPTED_PASS_DONE};
 }
@@ -161,14 +147,12 @@ static bool skips_deletion(struct shard *s, bool *is_done)
 
 bool shard_reshard_delete_moved(struct shard *s, bool *has_advanced)
 {
-    static const struct shard_request none = {.n_commands = 0};
     const struct meta *m = s->config.meta;
     /* Default to the round and prefix in the cluster metadata. After a forced failover, the shard's
      * own record of them (the seal) can be missing, or belong to an earlier ADOPT. */
     struct shard_seal seal = {.round = m->reshard.round, .prefix = meta_reshard_adopted_prefix(m)};
     uint8_t name[META_NAME_MAX];
     struct shard_reshard *r = &s->reshard;
-    struct shard_reply_condition condition;
     bool is_done;
 
     if (skips_deletion(s, &is_done)) return is_done;
@@ -183,7 +167,7 @@ bool shard_reshard_delete_moved(struct shard *s, bool *has_advanced)
         r->delete_at.v = 0;
     }
     if (r->delete_at.v == ADOPTED_PASS_DONE && mode_has(s, CAPABILITY_LEADER)) return true;
-    if (s->ops->check_can_write(s, &none) != SHARD_ACCEPTED ||
+    if (shard_check_can_log(s) != SHARD_ACCEPTED ||
         raft_uncommitted_bytes(s->raft) > UNCOMMITTED_BYTES_MAX)
         return false;
     if (!mode_has(s, CAPABILITY_LEADER))
@@ -192,7 +176,7 @@ bool shard_reshard_delete_moved(struct shard *s, bool *has_advanced)
     r->delete_at = key_position_is_system(r->delete_at)
                        ? delete_moved_locks(s, r->delete_at, prefix)
                        : delete_moved_keys(s, r->delete_at, prefix);
-    s->ops->end_entry(s, READ_ANY, &condition);
+    shard_end_entry(s);
     *has_advanced = true;
     return r->delete_at.v == ADOPTED_PASS_DONE;
 }

@@ -36,8 +36,7 @@ static void add_copied_effect(struct source_copy *copy, const struct effect *e,
     }
     copy->after_large = after;
     copy->large_effect = *e;
-    copy->large_key.len = 0;
-    buf_put(&copy->large_key, e->key.at, e->key.len);
+    buf_set(&copy->large_key, e->key);
     copy->large_effect.key = buf_bytes(&copy->large_key);
 }
 

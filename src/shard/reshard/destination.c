@@ -248,13 +248,11 @@ static void merge_end_batch(struct shard *s, const struct stream_record *end)
 
 static void log_batch(struct shard *s, const struct reshard_batch *batch, struct block *block)
 {
-    struct shard_reply_condition condition;
-
     s->ops->begin_entry(s, s->wall);
     stage_effects_unchanged(s, batch->logged, block);
     merge_system_items(s, batch->merged);
     if ((batch->record.flags & STREAM_IS_END) != 0) merge_end_batch(s, &batch->record);
-    s->ops->end_entry(s, READ_ANY, &condition);
+    shard_end_entry(s);
 }
 
 /* Logs the first batch of a new leader's stream, which replaces the stream `old`. The position of
@@ -263,7 +261,6 @@ static struct stream_record log_takeover(struct shard *s, const struct stream_re
                                          const struct stream_record *first)
 {
     struct stream_record record = *first;
-    struct shard_reply_condition condition;
     struct buf head = buf_new(s->config.mem);
     uint8_t key[STORE_DELETED_TREE_KEY_BYTES];
 
@@ -279,7 +276,7 @@ static struct stream_record log_takeover(struct shard *s, const struct stream_re
     }
     s->ops->begin_entry(s, s->wall);
     stage_effects_unchanged(s, buf_bytes(&head), NULL);
-    s->ops->end_entry(s, READ_ANY, &condition);
+    shard_end_entry(s);
     buf_free(&head);
     return record;
 }
@@ -308,7 +305,6 @@ static enum batch_status check_takeover(const struct shard *s, const struct stre
 struct shard_import_result shard_import_batch(struct shard *s, const struct reshard_batch *batch,
                                               struct block *block, bool has_space)
 {
-    static const struct shard_request none = {.n_commands = 0};
     const struct stream_record *next = &batch->record;
     struct stream_record last = {.id = next->id};
     struct log_index change = {0};
@@ -331,7 +327,7 @@ struct shard_import_result shard_import_batch(struct shard *s, const struct resh
     if (next->sequence > last.sequence || bug_repeats) {
         if (s->storage.disk_full) return (struct shard_import_result){.status = BATCH_NO_SPACE};
         if (next->sequence > last.sequence + 1 || !has_space ||
-            s->ops->check_can_write(s, &none) != SHARD_ACCEPTED)
+            shard_check_can_log(s) != SHARD_ACCEPTED)
             return (struct shard_import_result){.status = BATCH_REFUSED, .sequence = last.sequence};
         if (!takes_over) log_batch(s, batch, block);
         last = takes_over ? log_takeover(s, &last, next) : *next;

@@ -42,11 +42,8 @@ void former_log_send_history(struct shard *s)
         encode_site_history(s, &history);
     else
         shard_encode_term_history(s, &history);
-    const struct effect e = {.kind = EFFECT_PUT,
-                             .flags = EFFECT_SYSTEM,
-                             .type = ITEM_STRING,
-                             .key = former_log_key(key, s->config.group),
-                             .value = buf_bytes(&history)};
+    const struct effect e = system_item_put(former_log_key(key, s->config.group),
+                                            buf_bytes(&history), false);
     for (uint32_t i = 0; i < src->n_streams; i++)
         reshard_stream_add_effect(&src->streams[i], &e, src->streams[i].record.position);
     buf_free(&history);

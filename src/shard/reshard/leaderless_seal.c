@@ -103,11 +103,6 @@ static struct instant after_timeout(const struct shard *s, struct instant from, 
     return (struct instant){from.ns + rtt_timeout_ns(ms * NS_PER_MS, ROUND_TRIPS, shard_rtt_ns(s))};
 }
 
-static void wake_at(struct shard_out *out, struct instant at)
-{
-    if (out->wake.ns == 0 || at.ns < out->wake.ns) out->wake = at;
-}
-
 /* ---- messages ---- */
 
 static void encode_message(struct buf *out, const struct seal_message *m)
@@ -243,7 +238,7 @@ static void reply_to_request(struct shard *s, struct shard_out *out)
         else
             send_message(s, sender, &all->reply_bytes);
     } else if (request->kind != EXCHANGE_PROBE) {
-        wake_at(out, (struct instant){s->now.ns + POLL_MS * NS_PER_MS});
+        shard_out_wake_by(out, (struct instant){s->now.ns + POLL_MS * NS_PER_MS});
     }
     version_vector_free(&reply.writes);
 }
@@ -374,9 +369,9 @@ static void send_requests(struct shard *s, struct exchange *x, struct shard_out 
                 send_message(s, x->members[i], &all->request_bytes);
         }
     }
-    wake_at(out, x->request.kind == EXCHANGE_PROBE
-                     ? x->repeat_at
-                     : (struct instant){s->now.ns + POLL_MS * NS_PER_MS});
+    shard_out_wake_by(out, x->request.kind == EXCHANGE_PROBE
+                               ? x->repeat_at
+                               : (struct instant){s->now.ns + POLL_MS * NS_PER_MS});
 }
 
 static void lead_exchanges(struct shard *s, struct shard_out *out)
@@ -401,7 +396,7 @@ static void lead_exchanges(struct shard *s, struct shard_out *out)
     if (x->status.end_after.v != 0) x->status.awaited.v = 0;
     if (x->status.awaited.v != 0) x->status.is_ready = false;
     send_requests(s, x, out);
-    if (x->request.id != id || x->status.end_after.v != end_after) wake_at(out, s->now);
+    if (x->request.id != id || x->status.end_after.v != end_after) shard_out_wake_by(out, s->now);
 }
 
 void seal_exchange_on_iteration(struct shard *s, struct shard_out *out)
@@ -419,7 +414,7 @@ void seal_exchange_on_iteration(struct shard *s, struct shard_out *out)
         lead_exchanges(s, out);
     else
         all->current.request.kind = 0;
-    if (raft_last_index(s->raft).v > logged.v) wake_at(out, s->now);
+    if (raft_last_index(s->raft).v > logged.v) shard_out_wake_by(out, s->now);
 }
 
 struct leaderless_seal_status leaderless_seal_status(const struct shard *s)

@@ -2,11 +2,9 @@
 /* Connects the life cycle of a replica with its part in a resharding. See hooks.h. */
 #include "base/mutation.h"
 #include "meta/reshard.h"
-#include "shard/mode.h"
 #include "shard/reshard/hooks.h"
 #include "shard/reshard/logical_ops.h"
 #include "shard/reshard/seal_exchange.h"
-#include "shard/txn/hooks.h"
 
 enum { UNSEAL_RETRY_MS = 10, IMPORTED_PAGES_BYTES = 4 << 20 };
 

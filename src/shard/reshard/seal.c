@@ -19,7 +19,6 @@
 #include "meta/former_shard.h"
 #include "meta/reshard.h"
 #include "shard/reshard/hooks.h"
-#include "shard/reshard/seal_exchange.h"
 #include "shard/txn/hooks.h"
 #include "store/readers/export.h"
 
@@ -29,16 +28,8 @@ enum { SEAL_FORMAT = 1 };
 
 static const uint8_t seal_key_bytes[] = {SYSTEM_RESHARD};
 static const uint8_t final_key_bytes[] = {SYSTEM_RESHARD, 0};
-
-static struct bytes final_key(void)
-{
-    return (struct bytes){final_key_bytes, sizeof final_key_bytes};
-}
-
-static struct bytes seal_key(void)
-{
-    return (struct bytes){seal_key_bytes, sizeof seal_key_bytes};
-}
+static const struct bytes seal_key = {seal_key_bytes, sizeof seal_key_bytes};
+static const struct bytes final_key = {final_key_bytes, sizeof final_key_bytes};
 
 /* The WAL and the storage engine have checksums, so a malformed value is a bug and
  * aborts. */
@@ -55,7 +46,7 @@ bool shard_reshard_find_seal(struct shard *s, struct shard_seal *out)
 {
     struct item item;
 
-    if (!s->reshard.may_be_sealed || !store_find_system_item(s->store, seal_key(), &item))
+    if (!s->reshard.may_be_sealed || !store_find_system_item(s->store, seal_key, &item))
         return false;
     decode_seal(item.value, out);
     out->index = item.changed_at_index;
@@ -64,7 +55,7 @@ bool shard_reshard_find_seal(struct shard *s, struct shard_seal *out)
 
 void seal_on_effect(struct shard *s, const struct effect *e)
 {
-    if (!bytes_equal(e->key, seal_key())) return;
+    if (!bytes_equal(e->key, seal_key)) return;
     s->reshard.may_be_sealed = true;
     s->reshard.is_complete = false;
 }
@@ -104,13 +95,8 @@ static struct log_index log_seal(struct shard *s, uint64_t round, struct bytes p
     buf_put_u8(&value, SEAL_FORMAT);
     buf_put_u64(&value, round);
     buf_put(&value, prefix.at, prefix.len);
-    const struct effect e = {
-        .kind = EFFECT_PUT,
-        .flags = EFFECT_SYSTEM | (shard_reshard_find_seal(s, &old) ? 0 : EFFECT_CREATED),
-        .type = ITEM_STRING,
-        .key = seal_key(),
-        .value = buf_bytes(&value),
-    };
+    const struct effect e = system_item_put(seal_key, buf_bytes(&value),
+                                            !shard_reshard_find_seal(s, &old));
     const struct log_index index = log_seal_effect(s, &e, prefix.len > 0 ? round : 0);
     buf_free(&value);
     return index;
@@ -155,10 +141,9 @@ bool seal_is_missing(struct shard *s)
 static struct log_index log_acceptor_unseal(struct shard *s, const struct effect *e,
                                             const struct shard_seal *seal)
 {
-    static const struct shard_request none = {.n_commands = 0};
     struct shard_reply_condition condition;
 
-    if (s->ops->check_can_write(s, &none) != SHARD_ACCEPTED) return (struct log_index){0};
+    if (shard_check_can_log(s) != SHARD_ACCEPTED) return (struct log_index){0};
     struct buf effects = buf_new(s->config.mem);
     effect_encode(&effects, e);
     if (meta_reshard_round_state(s->config.meta, s->config.group, seal->round, seal->prefix) !=
@@ -172,7 +157,7 @@ static struct log_index log_acceptor_unseal(struct shard *s, const struct effect
 
 bool shard_reshard_unseal(struct shard *s)
 {
-    const struct effect e = {.kind = EFFECT_DELETE, .flags = EFFECT_SYSTEM, .key = seal_key()};
+    const struct effect e = {.kind = EFFECT_DELETE, .flags = EFFECT_SYSTEM, .key = seal_key};
     struct shard_seal seal;
 
     if (!shard_reshard_find_seal(s, &seal)) return s->reshard.unseal_index.v <= s->applied.v;
@@ -188,7 +173,7 @@ struct log_index shard_reshard_final_index(struct shard *s)
 {
     struct item item;
 
-    return s->reshard.may_be_sealed && store_find_system_item(s->store, final_key(), &item)
+    return s->reshard.may_be_sealed && store_find_system_item(s->store, final_key, &item)
                ? item.changed_at_index
                : (struct log_index){0};
 }
@@ -211,7 +196,7 @@ bool seal_final_entry_is_next(const struct shard *s)
         return false;
     struct cursor in = entry_effects_cursor(entry.payload, NULL);
     return effect_decode(&in, &e) == EFFECT_OK && (e.flags & EFFECT_SYSTEM) != 0 &&
-           bytes_equal(e.key, final_key());
+           bytes_equal(e.key, final_key);
 }
 
 bool seal_keeps_old_keys(const struct shard *s)
@@ -261,11 +246,8 @@ bool shard_reshard_log_final(struct shard *s)
     if (n_prepared > 0) return false;
 
     struct buf effects = buf_new(s->config.mem);
-    effect_encode(&effects, &(struct effect){.kind = EFFECT_PUT,
-                                             .flags = EFFECT_SYSTEM | EFFECT_CREATED,
-                                             .type = ITEM_STRING,
-                                             .key = final_key(),
-                                             .value = {&format, 1}});
+    const struct effect e = system_item_put(final_key, (struct bytes){&format, 1}, true);
+    effect_encode(&effects, &e);
     if (mode_has(s, CAPABILITY_LEADER))
         effect_encode(&effects, &(struct effect){.kind = EFFECT_FLUSH});
     const enum shard_refusal refusal = s->ops->propose_effects(s, buf_bytes(&effects), &condition);
@@ -274,14 +256,6 @@ bool shard_reshard_log_final(struct shard *s)
 }
 
 /* ---- what the seal covers ---- */
-
-static bool seal_covers_key(const struct shard_seal *seal, struct bytes key)
-{
-    struct bytes prefix;
-
-    return seal->prefix.len == 0 ||
-           (meta_key_prefix(key, &prefix) && bytes_equal(prefix, seal->prefix));
-}
 
 /* Returns whether the seal belongs to an ADOPT whose cutover this server knows of. */
 static bool is_adopted(const struct shard *s, const struct shard_seal *seal)
@@ -333,11 +307,11 @@ static bool visits_any_key(const struct shard_request *q)
 static bool names_covered_key(const struct shard_seal *seal, const struct shard_request *q)
 {
     for (uint32_t i = 0; i < q->n_watches; i++)
-        if (seal_covers_key(seal, q->watches[i].key)) return true;
+        if (prefix_covers_key(seal->prefix, q->watches[i].key)) return true;
     for (uint32_t i = 0; i < q->n_commands; i++)
         for (uint32_t at = 0;
              (at = command_next_key(q->commands[i], at, q->args[i], q->n_args[i])) != 0;)
-            if (seal_covers_key(seal, q->args[i][at])) return true;
+            if (prefix_covers_key(seal->prefix, q->args[i][at])) return true;
     return false;
 }
 
@@ -372,7 +346,7 @@ bool reshard_is_key_frozen(struct shard *s, struct bytes key)
     struct shard_seal seal;
 
     return s->reshard.importing || s->ops->is_key_closed(s, BYTES_OF(""), true) ||
-           (shard_reshard_find_seal(s, &seal) && seal_covers_key(&seal, key));
+           (shard_reshard_find_seal(s, &seal) && prefix_covers_key(seal.prefix, key));
 }
 
 /* This function must not use the store, because `key` may point into the store. */
@@ -380,8 +354,7 @@ static bool has_key_moved(void *ctx, struct bytes key)
 {
     const struct shard *s = ctx;
 
-    return seal_covers_key(&(struct shard_seal){.prefix = buf_bytes(&s->reshard.hidden_prefix)},
-                           key);
+    return prefix_covers_key(buf_bytes(&s->reshard.hidden_prefix), key);
 }
 
 void seal_refresh_view(struct shard *s)
@@ -389,8 +362,7 @@ void seal_refresh_view(struct shard *s)
     struct shard_seal seal;
 
     if (!shard_reshard_find_seal(s, &seal) || !is_adopted(s, &seal)) return;
-    s->reshard.hidden_prefix.len = 0;
-    buf_put(&s->reshard.hidden_prefix, seal.prefix.at, seal.prefix.len);
+    buf_set(&s->reshard.hidden_prefix, seal.prefix);
     s->view.is_moved_out = has_key_moved;
 }
 
@@ -401,7 +373,7 @@ void seal_filter_export(struct shard *s, struct store_export *x)
     struct shard_seal seal;
     struct bytes value;
 
-    if (!store_export_find_system_item(x, seal_key(), &value)) return;
+    if (!store_export_find_system_item(x, seal_key, &value)) return;
     decode_seal(value, &seal);
     if (is_adopted(s, &seal)) store_export_omit_prefix(x, meta_key_prefix, seal.prefix);
 }

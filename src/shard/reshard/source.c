@@ -7,7 +7,6 @@
 #include "shard/reshard/hooks.h"
 #include "shard/reshard/logical_ops.h"
 #include "shard/reshard/resume.h"
-#include "shard/txn/hooks.h"
 #include "shard/txn/lock_move.h"
 
 enum {

@@ -174,13 +174,8 @@ void dedup_record_reply(struct shard *s, const struct shard_request *q, uint8_t 
     struct buf value = buf_new(s->config.mem);
 
     dedup_value_encode(&value, &record);
-    const struct effect e = {
-        .kind = EFFECT_PUT,
-        .flags = EFFECT_SYSTEM | EFFECT_CREATED,
-        .type = ITEM_STRING,
-        .key = {key.at, key.len},
-        .value = buf_bytes(&value),
-    };
+    const struct effect e = system_item_put((struct bytes){key.at, key.len}, buf_bytes(&value),
+                                            true);
     if (IS_MUTANT(s->config.mutant, once_unlogged, paxos_once))
         store_stage(s->store, s->next_entry.index, &e);
     else

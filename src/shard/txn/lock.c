@@ -64,11 +64,6 @@ struct acquire_args { /* The arguments of LOCK ACQUIRE. */
     int64_t ttl_ms, wait_ms;
 };
 
-static uint64_t name_hash(struct bytes name)
-{
-    return hash64(name);
-}
-
 static struct bytes lease_name(const struct lease *lease)
 {
     return (struct bytes){lease->name, lease->len};
@@ -86,17 +81,12 @@ static uint32_t remaining_ms(const struct lock_record *lock)
     return lock->ttl_ms - lock->used_ms;
 }
 
-struct lock_item_key {
-    uint8_t at[SYSTEM_KEY_MAX];
-    size_t len;
-};
-
-static struct bytes make_item_key(struct lock_item_key *scratch, enum system_kind kind,
+static struct bytes make_item_key(uint8_t scratch[SYSTEM_KEY_MAX], enum system_kind kind,
                                   struct bytes name)
 {
-    scratch->at[0] = (uint8_t)kind;
-    if (name.len > 0) memcpy(scratch->at + 1, name.at, name.len);
-    return (struct bytes){scratch->at, 1 + name.len};
+    scratch[0] = (uint8_t)kind;
+    if (name.len > 0) memcpy(scratch + 1, name.at, name.len);
+    return (struct bytes){scratch, 1 + name.len};
 }
 
 /* Decodes a lock item. The WAL and the storage engine have checksums, and a resharding
@@ -112,53 +102,36 @@ static struct lock_record decode_stored_lock(struct bytes value)
 static bool find_lock_item(struct shard *s, enum system_kind kind, struct bytes name,
                            struct lock_record *out)
 {
-    struct lock_item_key key;
+    uint8_t key[SYSTEM_KEY_MAX];
     struct item item;
-    const bool found = store_find_system_item(s->store, make_item_key(&key, kind, name), &item);
+    const bool found = store_find_system_item(s->store, make_item_key(key, kind, name), &item);
 
     s->ops->record_read(s, found, &item);
     if (found) *out = decode_stored_lock(item.value);
     return found;
 }
 
-/* Encodes a lock for the store. Older servers do not know `used_ms`; as new leaders they
+/* Adds a lock's item to the current entry. Older servers do not know `used_ms`; as new leaders they
  * restart a lock's timer from the TTL field. So while the cluster has older servers, this
  * function uses format 1 and puts the remaining time in the TTL field. */
-static void encode_lock_for_cluster(const struct shard *s, const struct lock_record *lock,
-                                    struct buf *out)
-{
-    const struct meta *m = s->config.meta;
-    struct lock_record stored = *lock;
-
-    if (m != NULL && m->cluster.feature_level < META_FEATURE_LOCK_REMAINDER)
-        stored = (struct lock_record){lock->token, remaining_ms(lock), lock->owner, 0};
-    lock_encode(out, &stored);
-}
-
 static void emit_lock_item(struct shard *s, enum system_kind kind, struct bytes name,
                            const struct lock_record *lock, bool is_new)
 {
+    const struct lock_record old_form = {lock->token, remaining_ms(lock), lock->owner, 0};
     struct buf value = buf_new(s->config.mem);
-    struct lock_item_key key;
+    uint8_t key[SYSTEM_KEY_MAX];
 
-    encode_lock_for_cluster(s, lock, &value);
-    const struct effect e = {
-        .kind = EFFECT_PUT,
-        .flags = EFFECT_SYSTEM | (is_new ? EFFECT_CREATED : 0),
-        .type = ITEM_STRING,
-        .key = make_item_key(&key, kind, name),
-        .value = buf_bytes(&value),
-    };
-    s->ops->emit_effect(s, &e);
+    lock_encode(&value, shard_has_feature(s, META_FEATURE_LOCK_REMAINDER) ? lock : &old_form);
+    shard_emit_system_item(s, make_item_key(key, kind, name), buf_bytes(&value), is_new);
     buf_free(&value);
 }
 
 static void emit_lock_removal(struct shard *s, struct bytes name)
 {
-    struct lock_item_key key;
+    uint8_t key[SYSTEM_KEY_MAX];
     const struct effect e = {.kind = EFFECT_DELETE,
                              .flags = EFFECT_SYSTEM,
-                             .key = make_item_key(&key, SYSTEM_LOCK, name)};
+                             .key = make_item_key(key, SYSTEM_LOCK, name)};
 
     s->ops->emit_effect(s, &e);
 }
@@ -167,7 +140,7 @@ static void emit_lock_removal(struct shard *s, struct bytes name)
 
 static struct lease *lease_find(const struct shard *s, struct bytes name)
 {
-    return hmap_find(&s->locks.leases, name_hash(name));
+    return hmap_find(&s->locks.leases, hash64(name));
 }
 
 static struct lease *lease_new(struct shard *s, struct bytes name)
@@ -176,7 +149,7 @@ static struct lease *lease_new(struct shard *s, struct bytes name)
 
     lease->len = (uint32_t)name.len;
     memcpy(lease->name, name.at, name.len);
-    hmap_put(&s->locks.leases, name_hash(name), lease);
+    hmap_put(&s->locks.leases, hash64(name), lease);
     return lease;
 }
 
@@ -188,7 +161,7 @@ static void lease_set_ttl(struct shard *s, struct lease *lease, uint32_t ttl_ms)
 
 static void lease_free(struct shard *s, struct lease *lease)
 {
-    hmap_remove(&s->locks.leases, name_hash(lease_name(lease)));
+    hmap_remove(&s->locks.leases, hash64(lease_name(lease)));
     heap_remove(&s->locks.leases_by_end, &lease->end);
     mem_free(s->config.mem, lease, sizeof *lease + lease->len);
 }
@@ -237,18 +210,13 @@ void lock_free_state(struct shard *s)
     buf_free(&s->locks.wakeups);
 }
 
-static bool next_lock(const struct shard *s, struct key_position *from, uint32_t *skip,
-                      struct bytes *name, struct lock_record *lock)
+static bool next_lock(const struct shard *s, struct key_walk *w, struct bytes *name,
+                      struct lock_record *lock)
 {
-    struct key_walk w = system_kind_walk(SYSTEM_LOCK);
     struct bytes key;
     struct item item;
 
-    w.at = *from;
-    w.skip = *skip;
-    if (!store_walk(s->store, &w, &key, &item)) return false;
-    *skip = w.skip;
-    *from = w.at;
+    if (!store_walk(s->store, w, &key, &item)) return false;
     *name = (struct bytes){key.at + 1, key.len - 1};
     *lock = decode_stored_lock(item.value);
     return true;
@@ -256,8 +224,7 @@ static bool next_lock(const struct shard *s, struct key_position *from, uint32_t
 
 void lock_update_leases(struct shard *s)
 {
-    struct key_position from = system_kind_start(SYSTEM_LOCK);
-    uint32_t skip = 0;
+    struct key_walk w = system_kind_walk(SYSTEM_LOCK);
     struct bytes name;
     struct lock_record lock;
 
@@ -267,7 +234,7 @@ void lock_update_leases(struct shard *s)
     s->locks.term = s->leader_term;
     s->locks.is_mirror = mirror_keeps_portable_items(s);
     s->locks.leader_since = s->now;
-    while (!s->locks.is_mirror && next_lock(s, &from, &skip, &name, &lock))
+    while (!s->locks.is_mirror && next_lock(s, &w, &name, &lock))
         lease_set_ttl(s, lease_new(s, name), remaining_ms(&lock));
     s->locks.has_last_token = find_lock_item(s, SYSTEM_FENCING_TOKEN, (struct bytes){NULL, 0},
                                              &lock);
@@ -276,11 +243,16 @@ void lock_update_leases(struct shard *s)
 bool lock_emit_remaining_times(struct shard *s, struct key_position *place, uint32_t *skip,
                                uint32_t locks_max)
 {
+    struct key_walk w = system_kind_walk(SYSTEM_LOCK);
     struct bytes name;
     struct lock_record lock;
 
+    w.at = *place;
+    w.skip = *skip;
     for (; locks_max > 0; locks_max--) {
-        if (!next_lock(s, place, skip, &name, &lock)) return false;
+        if (!next_lock(s, &w, &name, &lock)) return false;
+        *place = w.at;
+        *skip = w.skip;
         const struct lease *lease = lease_find(s, name);
         /* The entry that grants the lock is not committed, so the lock's time has not
          * begun. */
@@ -301,14 +273,13 @@ bool lock_emit_remaining_times(struct shard *s, struct key_position *place, uint
 
 bool lock_leases_are_valid(const struct shard *s)
 {
-    struct key_position from = system_kind_start(SYSTEM_LOCK);
-    uint32_t skip = 0;
+    struct key_walk w = system_kind_walk(SYSTEM_LOCK);
     uint64_t n = 0;
     struct bytes name;
     struct lock_record lock;
 
     if (!s->is_ready || s->locks.term.v != s->leader_term.v || s->locks.is_mirror) return true;
-    for (; next_lock(s, &from, &skip, &name, &lock); n++)
+    for (; next_lock(s, &w, &name, &lock); n++)
         if (lease_find(s, name) == NULL) return false;
     return n == shard_count_locks(s);
 }
@@ -323,7 +294,6 @@ static struct lease *first_expired_lease(const struct shard *s)
 static void remove_expired_locks(struct shard *s)
 {
     struct lease *lease;
-    struct shard_reply_condition condition;
 
     if (first_expired_lease(s) == NULL || raft_may_propose(s->raft) != RAFT_PROPOSED) return;
     s->ops->begin_entry(s, s->wall);
@@ -339,10 +309,10 @@ static void remove_expired_locks(struct shard *s)
             continue;
         }
         emit_lock_removal(s, lease_name(lease));
-        shard_queue_wakeup(s, name_hash(lease_name(lease)));
+        shard_queue_wakeup(s, hash64(lease_name(lease)));
         lease_free(s, lease);
     }
-    s->ops->end_entry(s, READ_ANY, &condition);
+    shard_end_entry(s);
 }
 
 void lock_on_iteration(struct shard *s)
@@ -478,7 +448,7 @@ static enum lock_availability check_availability(struct shard *s, const struct s
         return acquire->owner.len > 0 && bytes_equal(acquire->owner, lock->owner)
                    ? LOCK_HELD_BY_CALLER
                    : LOCK_HELD_BY_OTHER;
-    if (q->lock_queues != NULL && hmap_find(q->lock_queues, name_hash(acquire->name)) != NULL)
+    if (q->lock_queues != NULL && hmap_find(q->lock_queues, hash64(acquire->name)) != NULL)
         return LOCK_HELD_BY_OTHER;
     return must_wait_for_token(s) ? LOCK_AWAITS_TOKEN : LOCK_AVAILABLE;
 }
@@ -497,7 +467,7 @@ bool lock_acquire_must_wait(struct shard *s, const struct shard_request *q)
     case LOCK_AVAILABLE:
     case LOCK_HELD_BY_CALLER: return false;
     case LOCK_HELD_BY_OTHER:
-        p->wakeup_id = name_hash(acquire.name);
+        p->wakeup_id = hash64(acquire.name);
         p->until.ns = (q->arrived_at.ns != 0 ? q->arrived_at.ns : s->now.ns) +
                       (uint64_t)acquire.wait_ms * NS_PER_MS;
         break;
@@ -707,42 +677,42 @@ void lock_update_lease(struct shard *s, struct bytes name)
             lease_set_ttl(s, lease != NULL ? lease : lease_new(s, name), remaining_ms(&lock));
     } else if (lease != NULL) {
         lease_free(s, lease);
-        shard_queue_wakeup(s, name_hash(name));
+        shard_queue_wakeup(s, hash64(name));
     }
 }
 
 void lock_remove_in_slots(struct shard *s, uint32_t first_slot, uint32_t last_slot)
 {
-    struct key_position from = system_kind_start(SYSTEM_LOCK);
-    struct lock_item_key copy;
+    struct key_walk w = system_kind_walk(SYSTEM_LOCK);
+    uint8_t copy[SYSTEM_KEY_MAX];
     struct bytes name;
     struct lock_record lock;
 
-    for (uint32_t skip = 0; next_lock(s, &from, &skip, &name, &lock);) {
+    while (next_lock(s, &w, &name, &lock)) {
         if (key_slot(name) < first_slot || key_slot(name) > last_slot) continue;
-        lock_remove(s, (struct bytes){memcpy(copy.at, name.at, name.len), name.len});
-        skip--;
+        lock_remove(s, (struct bytes){memcpy(copy, name.at, name.len), name.len});
+        w.skip--;
     }
 }
 
 uint64_t lock_count_prefix(const struct shard *s, struct bytes prefix)
 {
-    struct key_position from = system_kind_start(SYSTEM_LOCK);
+    struct key_walk w = system_kind_walk(SYSTEM_LOCK);
     struct bytes name, found;
     struct lock_record lock;
     uint64_t n = 0;
 
-    for (uint32_t skip = 0; next_lock(s, &from, &skip, &name, &lock);)
+    while (next_lock(s, &w, &name, &lock))
         n += meta_key_prefix(name, &found) && bytes_equal(found, prefix);
     return n;
 }
 
 bool lock_was_ever_granted(const struct shard *s)
 {
-    struct lock_item_key key;
+    uint8_t key[SYSTEM_KEY_MAX];
     struct item item;
 
-    return store_find_system_item(s->store, make_item_key(&key, SYSTEM_FENCING_TOKEN, BYTES_OF("")),
+    return store_find_system_item(s->store, make_item_key(key, SYSTEM_FENCING_TOKEN, BYTES_OF("")),
                                   &item) &&
            decode_stored_lock(item.value).token > 0;
 }
@@ -752,7 +722,7 @@ void lock_remove(struct shard *s, struct bytes name)
     emit_lock_removal(s, name);
     if (s->locks.is_mirror) return;
     lease_free(s, lease_find(s, name));
-    shard_queue_wakeup(s, name_hash(name));
+    shard_queue_wakeup(s, hash64(name));
 }
 
 /* ---- LOCK INFO, LOCK LIST ---- */
@@ -763,7 +733,7 @@ static void reply_lock_info(const struct shard *s, const struct shard_request *q
     const struct lease *lease = lease_find(s, name);
     const struct shard_lock_queue *queue = q->lock_queues == NULL
                                                ? NULL
-                                               : hmap_find(q->lock_queues, name_hash(name));
+                                               : hmap_find(q->lock_queues, hash64(name));
     const uint64_t end_ns = lease != NULL ? lease->end.key
                                           : instant_after_ms(s, remaining_ms(lock)).ns;
 
@@ -800,18 +770,17 @@ static enum error_code run_lock_list(struct shard *s, const struct shard_request
 {
     struct buf rows = buf_new(s->config.mem);
     struct reply rows_reply = {&rows, call->reply->version};
-    const uint64_t first = system_kind_start(SYSTEM_LOCK).v;
-    struct key_position at, before;
+    struct key_walk w = system_kind_walk(SYSTEM_LOCK);
     struct bytes name;
     struct lock_record lock;
-    uint32_t n = 0, n_visited = 0, skip = 0;
+    uint32_t n = 0, n_visited = 0;
     int64_t place;
     bool more;
 
     if (call->n_args != 3 || !parse_i64(call->args[2], &place)) return ERROR_CURSOR;
-    at.v = (uint64_t)place > first ? (uint64_t)place : first;
-    for (before = at; (more = next_lock(s, &at, &skip, &name, &lock)); before = at) {
-        if (n_visited++ >= LIST_PAGE_LOCKS && at.v != before.v) break;
+    if ((uint64_t)place > w.at.v) w.at.v = (uint64_t)place;
+    for (uint64_t before = w.at.v; (more = next_lock(s, &w, &name, &lock)); before = w.at.v) {
+        if (n_visited++ >= LIST_PAGE_LOCKS && w.at.v != before) break;
         if (!caller_may_see_key(call->caller, call->command, name, EXPOSES_VALUE)) continue;
         reply_lock_info(s, q, name, &lock, &rows_reply);
         n++;
@@ -819,7 +788,7 @@ static enum error_code run_lock_list(struct shard *s, const struct shard_request
     s->ops->record_read(s, false, NULL);
     reply_array(call->reply, 2);
     if (more)
-        reply_bulk_int(call->reply, (int64_t)at.v);
+        reply_bulk_int(call->reply, (int64_t)w.at.v);
     else
         reply_bulk_str(call->reply, "end");
     reply_array(call->reply, n);

@@ -2,7 +2,6 @@
 /* Applies the effects on portable items to a mirror. See mirror_portable.h. */
 #include "shard/txn/mirror_portable.h"
 
-#include "base/hash.h"
 #include "data/feed/portable_item.h"
 #include "meta/meta.h"
 #include "shard/txn/hooks.h"

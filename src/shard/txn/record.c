@@ -2,8 +2,8 @@
 /* Stores a transaction's record in system items. See record.h. */
 #include "shard/txn/record.h"
 
+#include "base/minmax.h"
 #include "shard/txn/claims.h"
-#include "shard/txn/hooks.h"
 
 enum { FORMAT_NARROW = 1, FORMAT_WIDE = 2, FORMAT_NUMBERED = 3 };
 enum { ID_BYTES = 4 + 8 + 8, KEY_BYTES = 1 + ID_BYTES + 4, NUMBERED_KEY_BYTES = 1 + 4 + 4 };
@@ -199,26 +199,15 @@ void txn_record_encode_header(struct buf *out, const struct txn *txn, enum txn_s
     buf_put(out, txn->groups.at, txn->groups.len);
 }
 
-static void emit_record_part(struct shard *s, struct txn_record_key key, uint32_t part,
-                             struct bytes value, uint8_t flags)
-{
-    uint8_t scratch[KEY_BYTES];
-    const struct effect e = {
-        .kind = value.len > 0 ? EFFECT_PUT : EFFECT_DELETE,
-        .flags = EFFECT_SYSTEM | flags,
-        .type = value.len > 0 ? ITEM_STRING : ITEM_NONE,
-        .key = txn_item_key(scratch, key, part),
-        .value = value,
-    };
-
-    s->ops->emit_effect(s, &e);
-}
-
 void txn_record_clear_parts(struct shard *s, struct txn_record_key key, uint32_t from,
                             uint32_t upto)
 {
+    uint8_t scratch[KEY_BYTES];
+
     for (uint32_t i = upto; i-- > from;)
-        emit_record_part(s, key, i, (struct bytes){NULL, 0}, 0);
+        s->ops->emit_effect(s, &(struct effect){.kind = EFFECT_DELETE,
+                                                .flags = EFFECT_SYSTEM,
+                                                .key = txn_item_key(scratch, key, i)});
 }
 
 void txn_record_emit(struct shard *s, struct txn_record_key key, const struct buf *record,
@@ -226,16 +215,16 @@ void txn_record_emit(struct shard *s, struct txn_record_key key, const struct bu
 {
     const uint32_t parts = (uint32_t)((record->len - 1) / SYSTEM_VALUE_MAX + 1);
 
+    uint8_t scratch[KEY_BYTES];
     store_u32le(record->at + 2, parts);
     txn_record_clear_parts(s, key, parts, old_parts);
     for (uint32_t i = parts; i-- > 0;) {
         const size_t from = (size_t)i * SYSTEM_VALUE_MAX;
-        const size_t left = record->len - from;
         const struct bytes part = {record->at + from,
-                                   left < SYSTEM_VALUE_MAX ? left : SYSTEM_VALUE_MAX};
+                                   min_u64(record->len - from, SYSTEM_VALUE_MAX)};
         /* Item 0 changes the shard's transaction state, which a cancellation would not undo. */
         if (s->view.is_in_steps && i == 0) s->ops->await_retry(s);
         if (s->view.is_in_steps) coroutine_charge(s->config.mem, part.len / 8);
-        emit_record_part(s, key, i, part, i >= old_parts ? EFFECT_CREATED : 0);
+        shard_emit_system_item(s, txn_item_key(scratch, key, i), part, i >= old_parts);
     }
 }

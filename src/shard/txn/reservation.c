@@ -90,10 +90,9 @@ void reservation_release(struct shard *s, const struct txn_id *id)
 
 void reservations_free(struct shard *s)
 {
-    uint64_t at = 0, hash;
-    void *r;
+    uint64_t at = 0;
 
-    while (hmap_next(&s->txns->reservations, &at, &hash, &r)) {
+    for (struct reservation *r; (r = hmap_next_value(&s->txns->reservations, &at)) != NULL;) {
         reservation_suspend(s, r);
         reservation_free(s, r);
     }
@@ -103,14 +102,11 @@ void reservations_free(struct shard *s)
 bool shard_end_reservations(struct shard *s, reservation_should_end_fn *ends, const void *ctx)
 {
     struct buf ended = buf_new(s->config.mem);
-    uint64_t at = 0, hash;
-    void *value;
+    uint64_t at = 0;
 
     if (s->txns == NULL || s->txns->reservations.count == 0) return false;
-    while (hmap_next(&s->txns->reservations, &at, &hash, &value)) {
-        const struct reservation *r = value;
+    for (const struct reservation *r; (r = hmap_next_value(&s->txns->reservations, &at)) != NULL;)
         if (ends(ctx, &r->id, r->last_used_at)) buf_put(&ended, &r->id, sizeof r->id);
-    }
     const struct txn_id *ids = (const void *)ended.at;
     for (size_t i = 0; i < ended.len / sizeof *ids; i++)
         reservation_release(s, &ids[i]);

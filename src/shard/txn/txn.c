@@ -365,10 +365,9 @@ void claims_init(struct shard *s)
 
 static void free_all_waiters(struct shard *s)
 {
-    uint64_t at = 0, ticket;
-    void *w;
+    uint64_t at = 0;
 
-    while (hmap_next(&s->txns->waiters, &at, &ticket, &w))
+    for (struct key_waiter *w; (w = hmap_next_value(&s->txns->waiters, &at)) != NULL;)
         waiter_free(s, w);
     hmap_free(&s->txns->waiters);
     hmap_free(&s->txns->key_queues);
@@ -377,13 +376,12 @@ static void free_all_waiters(struct shard *s)
 
 void txn_free_state(struct shard *s)
 {
-    uint64_t at = 0, hash;
-    void *value;
+    uint64_t at = 0;
 
     if (s->txns == NULL) return;
     heap_free(&s->txns->prepared);
-    while (hmap_next(&s->txns->open_txns, &at, &hash, &value))
-        mem_free(s->config.mem, value, open_txn_size(value));
+    for (struct open_txn *o; (o = shard_txn_next(s, &at)) != NULL;)
+        mem_free(s->config.mem, o, open_txn_size(o));
     reservations_free(s);
     free_all_waiters(s);
     hmap_free(&s->txns->open_txns);
@@ -628,11 +626,7 @@ bool txn_is_key_locked(const struct shard *s, struct bytes key)
 
 static size_t txn_bytes_max(const struct shard *s)
 {
-    const struct meta *m = s->config.meta;
-
-    return m == NULL || m->cluster.feature_level >= META_FEATURE_TXN_RESERVATIONS
-               ? TXN_BYTES_MAX
-               : TXN_LEVEL_3_BYTES;
+    return shard_has_feature(s, META_FEATURE_TXN_RESERVATIONS) ? TXN_BYTES_MAX : TXN_LEVEL_3_BYTES;
 }
 
 /* Returns the key for a new record, and sets `old_parts` to the number of items of the finished
@@ -640,10 +634,8 @@ static size_t txn_bytes_max(const struct shard *s)
 static struct txn_record_key choose_record_key(struct shard *s, const struct txn_id *id,
                                                uint32_t *old_parts)
 {
-    const struct meta *m = s->config.meta;
-
     *old_parts = 0;
-    if (m != NULL && m->cluster.feature_level < META_FEATURE_NUMBERED_RECORDS)
+    if (!shard_has_feature(s, META_FEATURE_NUMBERED_RECORDS))
         return (struct txn_record_key){.id = *id};
     claims_init(s);
     const uint32_t number = record_numbers_choose(&s->txns->numbers);
@@ -775,13 +767,6 @@ enum shard_refusal shard_txn_prepare(struct shard *s, const struct shard_request
 
 /* ---- commit, abort and status queries ---- */
 
-static enum shard_refusal check_can_log(const struct shard *s)
-{
-    static const struct shard_request none = {.n_commands = 0};
-
-    return s->ops->check_can_write(s, &none);
-}
-
 int64_t txn_prepared_ms(struct shard *s, const struct txn_id *id)
 {
     struct txn_record_reader r;
@@ -856,7 +841,7 @@ static enum shard_refusal resolve_txn(struct shard *s, const struct shard_reques
 
     (void)reply, (void)may_write_now;
     s->ops->begin_entry(s, q->now);
-    if (commit && !open_complete_record(&prepared, s, key)) return check_can_log(s);
+    if (commit && !open_complete_record(&prepared, s, key)) return shard_check_can_log(s);
     struct buf done = buf_new(mem_temporary(s->config.mem));
     txn_record_encode_header(&done, &o->txn, TXN_DONE, key.number != 0);
     if (commit_ms != 0) buf_put_u64(&done, (uint64_t)commit_ms);
@@ -889,7 +874,7 @@ enum shard_refusal shard_txn_resolve(struct shard *s, const struct txn_id *id,
 
     reservation_release(s, id);
     if (s->ops->awaits_retry(s, ticket)) return s->ops->complete_steps(s, &q, &no_reply, condition);
-    enum shard_refusal refusal = check_can_log(s);
+    enum shard_refusal refusal = shard_check_can_log(s);
     if (refusal != SHARD_ACCEPTED) return refusal;
     *condition = (struct shard_reply_condition){0};
     struct open_txn *o = shard_txn_find(s, id);
@@ -918,7 +903,7 @@ enum shard_refusal shard_txn_query_state(struct shard *s, const struct txn_id *i
                                          enum txn_state *state,
                                          struct shard_reply_condition *condition)
 {
-    const enum shard_refusal refusal = check_can_log(s);
+    const enum shard_refusal refusal = shard_check_can_log(s);
     if (refusal != SHARD_ACCEPTED) return refusal;
     if (!raft_may_confirm_reads(s->raft)) return SHARD_BUSY;
 
@@ -928,7 +913,7 @@ enum shard_refusal shard_txn_query_state(struct shard *s, const struct txn_id *i
     if (o != NULL && o->state == TXN_PREPARED &&
         !txn_record_find_item(s, txn_record_key_of(o), 0, &item))
         check(shard_is_halted(s));
-    if (shard_is_halted(s)) return check_can_log(s);
+    if (shard_is_halted(s)) return shard_check_can_log(s);
     *state = o != NULL ? o->state : TXN_NO_RECORD;
     /* With ACK async, this reply does not wait for the Raft commit, so report PREPARED until the
      * last state change is applied. Otherwise the asking shard could see DONE and remove its
@@ -954,17 +939,16 @@ enum shard_refusal shard_txn_query_state(struct shard *s, const struct txn_id *i
 
 enum shard_refusal shard_txn_remove_done(struct shard *s, const struct txn_id *ids, uint32_t n)
 {
-    const enum shard_refusal refusal = check_can_log(s);
+    const enum shard_refusal refusal = shard_check_can_log(s);
     if (refusal != SHARD_ACCEPTED) return refusal;
 
-    struct shard_reply_condition condition;
     s->ops->begin_entry(s, s->wall);
     for (uint32_t i = 0; i < n; i++) {
         const struct open_txn *o = shard_txn_find(s, &ids[i]);
         if (o != NULL && o->state == TXN_DONE)
             txn_record_clear_parts(s, txn_record_key_of(o), 0, o->n_parts);
     }
-    s->ops->end_entry(s, READ_ANY, &condition);
+    shard_end_entry(s);
     return SHARD_ACCEPTED;
 }
 
@@ -978,7 +962,6 @@ void txn_on_step_down(struct shard *s)
 {
     if (s->txns == NULL) return;
     hmap_free(&s->txns->blocked_ids);
-    s->txns->blocked_ids = hmap_new(s->config.mem);
     memset(s->txns->commit_indexes, 0, sizeof s->txns->commit_indexes);
     reservations_free(s);
     txn_wake_waiters(s, true);
@@ -1003,11 +986,7 @@ int64_t shard_txn_time_ms(const struct shard *s, const struct txn_id *id)
 
 struct open_txn *shard_txn_next(const struct shard *s, uint64_t *at)
 {
-    uint64_t hash;
-    void *value;
-
-    if (s->txns == NULL || !hmap_next(&s->txns->open_txns, at, &hash, &value)) return NULL;
-    return value;
+    return s->txns != NULL ? hmap_next_value(&s->txns->open_txns, at) : NULL;
 }
 
 uint32_t shard_txn_count(const struct shard *s, uint32_t *prepared)
@@ -1018,12 +997,10 @@ uint32_t shard_txn_count(const struct shard *s, uint32_t *prepared)
 
 bool shard_txns_resolved_upto(const struct shard *s, struct log_index upto)
 {
-    uint32_t prepared;
     uint64_t at = 0;
-    const struct open_txn *o;
 
-    (void)shard_txn_count(s, &prepared);
-    while (prepared > 0 && (o = shard_txn_next(s, &at)) != NULL)
+    if (s->txns == NULL || s->txns->prepared.count == 0) return true;
+    for (const struct open_txn *o; (o = shard_txn_next(s, &at)) != NULL;)
         if (o->state == TXN_PREPARED && o->change.v <= upto.v) return false;
     return true;
 }

@@ -5,6 +5,7 @@
 #include "shard/multi/site.h"
 
 #include "base/hash.h"
+#include "crdt/array_insert.h"
 #include "meta/meta.h"
 #include "shard/mirror/mirror.h"
 #include "shard/multi/replication/site_holdings.h"
@@ -13,7 +14,6 @@
 #include "shard/multi/replication/site_rejoin.h"
 #include "shard/multi/replication/site_unsent.h"
 #include "shard/multi/site_private_extents.h"
-#include "shard/replica/corruption.h"
 #include "shard/replica/repair.h"
 #include "shard/rtt.h"
 
@@ -52,6 +52,25 @@ struct causal *site_core_new(struct shard *s, struct bytes saved, struct log_ind
     return causal_new(&config, saved, base);
 }
 
+/* Makes all the site's byte buffers empty, and frees their memory. */
+static void reset_buffers(struct site *site, struct mem *mem)
+{
+    /* clang-format off */
+    struct buf *const all[] = {
+        &site->value_buf, &site->found_key, &site->appends.key, &site->appends.batch.entries,
+        &site->meta, &site->value_encoded, &site->seen, &site->merged_value, &site->expanded,
+        &site->del_search.key, &site->del_search.field, &site->merge_source,
+        &site->intent.bit_ranges, &site->intent.encoded, &site->to_restore,
+        &site->to_restore_after_transfer, &site->ttl_extensions, &site->hidden_types,
+        &site->extents_to_release, &site->message_bodies, &site->remote.bulk_writes,
+        &site->wal_cache.bytes};
+    /* clang-format on */
+    for (size_t i = 0; i < sizeof all / sizeof *all; i++) {
+        buf_free(all[i]);
+        *all[i] = buf_new(mem);
+    }
+}
+
 static struct site *site_new(struct shard *s, bool lww, struct bytes saved, struct log_index base)
 {
     struct mem *mem = s->config.mem;
@@ -66,20 +85,8 @@ static struct site *site_new(struct shard *s, bool lww, struct bytes saved, stru
     site->cell = cell_new(mem, lww);
     site->element = cell_new(mem, false);
     site->stamp_deltas = site->replicated.vector = site->first_lost = version_vector_new(mem);
-    site->value_buf = buf_new(mem);
-    site->found_key = site->appends.key = site->appends.batch.entries = buf_new(mem);
-    site->meta = buf_new(mem);
-    site->value_encoded = buf_new(mem);
-    site->seen = buf_new(mem);
-    site->del_search.key = site->del_search.field = buf_new(mem);
-    site->merged_value = site->expanded = buf_new(mem);
     site->crdt_buffers = crdt_buffers_new(mem);
-    site->intent.bit_ranges = site->intent.encoded = buf_new(mem);
-    site->to_restore = site->to_restore_after_transfer = site->ttl_extensions = buf_new(mem);
-    site->hidden_types = site->extents_to_release = buf_new(mem);
-    site->message_bodies = site->remote.bulk_writes = buf_new(mem);
-    site->merge_source = buf_new(mem);
-    site->wal_cache.bytes = buf_new(mem);
+    reset_buffers(site, mem);
     return site;
 }
 
@@ -122,34 +129,16 @@ void site_free(struct shard *s)
     site_conflicts_free(s);
     site_recent_deletes_free(s);
     site_ttl_extensions_free(s);
-    buf_free(&site->extents_to_release);
     if (site->digest_decoder != NULL) site_on_digest_done(s);
     mem_free(s->config.mem, site->messages, site->messages_cap * sizeof *site->messages);
-    buf_free(&site->message_bodies);
     free_wal_cache(site, s->config.mem);
     merge_function_free(site->merge_script);
-    buf_free(&site->merge_source);
     cell_free(&site->cell);
     cell_free(&site->element);
     version_vector_free(&site->stamp_deltas);
     version_vector_free(&site->replicated.vector);
-    buf_free(&site->value_buf);
-    buf_free(&site->found_key);
-    buf_free(&site->appends.key);
-    buf_free(&site->appends.batch.entries);
-    buf_free(&site->meta);
-    buf_free(&site->value_encoded);
-    buf_free(&site->seen);
-    buf_free(&site->del_search.key);
-    buf_free(&site->del_search.field);
-    buf_free(&site->merged_value);
-    buf_free(&site->expanded);
     crdt_buffers_free(&site->crdt_buffers);
-    buf_free(&site->intent.bit_ranges);
-    buf_free(&site->intent.encoded);
-    buf_free(&site->hidden_types);
-    buf_free(&site->to_restore);
-    buf_free(&site->to_restore_after_transfer);
+    reset_buffers(site, s->config.mem);
     mem_free(s->config.mem, site, sizeof *site);
     s->site = NULL;
 }
@@ -261,8 +250,7 @@ void site_set_policy(struct shard *s, const struct policy *p)
     if (bytes_equal(buf_bytes(&s->site->merge_source), p->script)) return;
     merge_function_free(s->site->merge_script);
     s->site->merge_script = NULL;
-    s->site->merge_source.len = 0;
-    buf_put(&s->site->merge_source, p->script.at, p->script.len);
+    buf_set(&s->site->merge_source, p->script);
 }
 
 void shard_set_sites(struct shard *s, uint64_t version, const struct server_id *ids, uint32_t n)
@@ -286,8 +274,8 @@ void shard_set_sites(struct shard *s, uint64_t version, const struct server_id *
                                 !meta_same_region(s->config.meta, s->config.self, ids[i]));
 }
 
-static bool find_peer_status(const struct shard *s, struct server_id id,
-                             struct causal_peer_status *out)
+bool site_find_peer_status(const struct shard *s, struct server_id id,
+                           struct causal_peer_status *out)
 {
     for (uint32_t i = 0; causal_get_peer_status(s->site->causal, i, s->now, out); i++)
         if (out->id.v == id.v) return true;
@@ -301,7 +289,8 @@ bool shard_has_all_writes_of(const struct shard *s, struct server_id leaver)
     /* In MODE paxos every acknowledged write is on a majority, so the leaving server has
      * no writes that the others need. */
     if (s->site == NULL) return true;
-    return find_peer_status(s, leaver, &site) && site.has_same_members && site.n_to_receive == 0;
+    return site_find_peer_status(s, leaver, &site) && site.has_same_members &&
+           site.n_to_receive == 0;
 }
 
 bool shard_are_sites_ready(const struct shard *s, const struct server_id *ids, uint32_t n)
@@ -310,7 +299,8 @@ bool shard_are_sites_ready(const struct shard *s, const struct server_id *ids, u
 
     for (uint32_t i = 0; i < n && s->site != NULL; i++) {
         const bool self = ids[i].v == s->config.self.v;
-        if (self ? !s->site->ready : !find_peer_status(s, ids[i], &site) || !site.has_same_members)
+        if (self ? !s->site->ready
+                 : !site_find_peer_status(s, ids[i], &site) || !site.has_same_members)
             return false;
     }
     return true;
@@ -376,6 +366,15 @@ bool site_get_log_entry(struct shard *s, struct log_index index, struct raft_ent
     return raft_entry_at(s->raft, index, out) || get_cached_wal_entry(s, index, out);
 }
 
+bool site_decode_stamp(const struct shard *s, const struct raft_entry *entry, struct stamp *out)
+{
+    struct bytes meta;
+
+    if (entry->kind != RAFT_COMMAND) return false;
+    (void)entry_effects_cursor(entry->payload, &meta);
+    return stamp_decode(meta, &s->site->stamp_deltas, out);
+}
+
 void site_request_wal_read(struct shard *s, struct log_index from, struct shard_out *out)
 {
     /* Read at most one flow control window, which is this replica's share of memory. */
@@ -438,8 +437,6 @@ static bool has_current_position(struct shard *s)
  * the data. The entry may not be durable yet. */
 struct shard_position shard_session_position(struct shard *s)
 {
-    struct shard_reply_condition condition;
-
     if (s->site != NULL && s->steps.is_suspended && has_current_position(s))
         return dot_to_position(s, causal_last_own_dot(s->site->causal));
     if (s->site != NULL) site_finish_entry(s);
@@ -450,19 +447,14 @@ struct shard_position shard_session_position(struct shard *s)
     if (s->site->stamp.n_deps > 0 || dot.n == 0) {
         site_stamp_entry(s);
         dot = s->site->stamp.dot;
-        evaluation_end_entry(s, READ_ANY, &condition);
+        shard_end_entry(s);
     }
     return dot_to_position(s, dot);
 }
 
-static struct dot position_to_dot(const struct shard_position *p)
-{
-    return (struct dot){p->term.v, p->index.v};
-}
-
 uint32_t site_count_acked_replicas(const struct shard *s, const struct shard_position *p)
 {
-    return causal_count_acks(s->site->causal, position_to_dot(p));
+    return causal_count_acks(s->site->causal, (struct dot){p->term.v, p->index.v});
 }
 
 /* ---- tombstone removal ---- */
@@ -475,12 +467,10 @@ static bool has_cleanup_budget(const struct shard *s)
 /* Logs the current entry of tombstone removals, and charges it to the budget. */
 static void end_cleanup_entry(struct shard *s)
 {
-    struct shard_reply_condition condition;
-
     if (s->next_entry.buf.len > 0)
         s->config.budget->cleanup_units += CLEANUP_ENTRY_UNITS +
                                            s->next_entry.buf.len / CLEANUP_UNIT_BYTES;
-    evaluation_end_entry(s, READ_ANY, &condition);
+    shard_end_entry(s);
 }
 
 /* Logs and replicates the positions of strings that have lost only some of their values or
@@ -488,16 +478,10 @@ static void end_cleanup_entry(struct shard *s)
 static void log_rereads(struct shard *s, struct wall_time now, struct bytes places)
 {
     static const uint8_t key[] = {SYSTEM_REREAD};
-    const struct meta *m = s->config.meta;
-    struct effect put = {.kind = EFFECT_PUT,
-                         .flags = EFFECT_SYSTEM | EFFECT_CREATED,
-                         .type = ITEM_STRING,
-                         .key = {key, sizeof key}};
+    struct effect put = system_item_put((struct bytes){key, sizeof key}, BYTES_OF(""), true);
     const struct effect delete = {.kind = EFFECT_DELETE, .flags = EFFECT_SYSTEM, .key = put.key};
 
-    if (places.len == 0 || !s->site->ready ||
-        (m != NULL && m->cluster.feature_level < META_FEATURE_FULL_FEED))
-        return;
+    if (places.len == 0 || !s->site->ready || !shard_has_feature(s, META_FEATURE_FULL_FEED)) return;
     evaluation_begin_entry(s, now);
     for (struct cursor in = cursor_of(places); get_bytes(&in, sizeof(uint64_t), &put.value);) {
         shard_emit_effect(s, &put);
@@ -645,14 +629,10 @@ static struct causal_msg *add_message(struct shard *s)
 {
     struct site *site = s->site;
 
-    if (site->n_messages == site->messages_cap) {
-        const uint32_t cap = site->messages_cap == 0 ? 4 : 2 * site->messages_cap;
-        site->messages = mem_resize(s->config.mem, site->messages,
-                                    site->messages_cap * sizeof *site->messages,
-                                    cap * sizeof *site->messages);
-        site->messages_cap = cap;
-    }
-    return &site->messages[site->n_messages++];
+    site->messages = array_insert_gap(s->config.mem, site->messages, &site->n_messages,
+                                      &site->messages_cap, site->n_messages,
+                                      sizeof *site->messages);
+    return &site->messages[site->n_messages - 1];
 }
 
 void site_send(struct shard *s, struct server_id to, struct bytes body)
@@ -681,11 +661,6 @@ static void emit_messages(struct shard *s, const struct causal_out *c, struct sh
     out->leaderless_msgs = site->messages;
     out->n_leaderless_msgs = site->n_messages;
     site->n_messages = 0;
-}
-
-static struct instant earlier_timer(struct instant a, struct instant b)
-{
-    return b.ns != 0 && (a.ns == 0 || b.ns < a.ns) ? b : a;
 }
 
 /* Frees the entries from the last WAL read if they are no longer used. Returns when to
@@ -758,8 +733,8 @@ void site_on_iteration(struct shard *s, struct wal *wal, struct shard_out *out)
         shard_set_sites(s, site->ids_version, site->ids, site->n_ids);
     }
     if (c.transfer_source.v != 0) site_transfer_start(s, c.transfer_source);
-    out->wake = earlier_timer(out->wake, c.wake_at);
-    if (!shard_is_halted(s)) out->wake = earlier_timer(out->wake, site_transfer_wake_at(s));
-    out->wake = earlier_timer(out->wake, expire_wal_cache(s));
+    shard_out_wake_by(out, c.wake_at);
+    if (!shard_is_halted(s)) shard_out_wake_by(out, site_transfer_wake_at(s));
+    shard_out_wake_by(out, expire_wal_cache(s));
     site_recovery_on_iteration(s, out);
 }

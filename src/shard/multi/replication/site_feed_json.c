@@ -16,9 +16,7 @@ enum { BYTES_PER_UNIT = 64 };
 
 static bool was_write_reported(struct site_feed_builder *b, struct bytes key)
 {
-    const struct reg *r = &site_collection_load_cell(b->shard->site, &b->key.stored.crdt,
-                                                     (struct cell_name){ITEM_JSON, key})
-                               ->reg;
+    const struct reg *r = &site_json_load_cell(b->shard->site, &b->key.stored.crdt, key)->reg;
 
     for (uint32_t i = 0; i < r->n; i++)
         if (!version_vector_includes(&b->cursor.done, r->at[i].dot)) return false;

@@ -56,13 +56,13 @@ static void mark_reported(struct site_feed_builder *b, struct hash128 name)
 
 /* ---- the open key ---- */
 
-static void put_change(struct site_feed_builder *b, struct feed_change change)
+void site_feed_put_change(struct site_feed_builder *b, struct feed_change change)
 {
     change.key = b->key.name;
     feed_change_write(b->changes, &change);
 }
 
-static void put_effect(struct site_feed_builder *b, struct effect e)
+void site_feed_put_effect(struct site_feed_builder *b, struct effect e)
 {
     e.key = b->key.name;
     effect_encode(b->changes, &e);
@@ -74,12 +74,13 @@ void site_feed_close_key(struct site_feed_builder *b)
 
     if (k->is_collection && k->type == ITEM_STREAM) site_feed_finish_stream(b);
     if (k->needs_expire_change && b->is_full)
-        put_effect(b, (struct effect){.kind = EFFECT_EXPIRY, .expires_at_ms = k->expire_at_ms});
+        site_feed_put_effect(
+            b, (struct effect){.kind = EFFECT_EXPIRY, .expires_at_ms = k->expire_at_ms});
     else if (k->needs_expire_change)
-        put_change(b,
-                   (struct feed_change){.op = FEED_EXPIRE,
-                                        .expire_at_ms = k->expire_at_ms,
-                                        .reread_at_ms = k->has_other_types ? k->expire_at_ms : 0});
+        site_feed_put_change(
+            b, (struct feed_change){.op = FEED_EXPIRE,
+                                    .expire_at_ms = k->expire_at_ms,
+                                    .reread_at_ms = k->has_other_types ? k->expire_at_ms : 0});
     if (k->is_collection) crdt_collection_close(&k->stored.crdt);
     k->is_open = k->is_collection = k->needs_expire_change = false;
 }
@@ -116,12 +117,11 @@ static void pause_large_key(struct site_feed_builder *b, struct bytes position)
     if (!site_feed_is_in_large_key(&b->cursor)) {
         large->is_set = true;
         large->type = b->key.type;
-        large->key.len = large->start_vector.n = 0;
-        buf_put(&large->key, b->key.name.at, b->key.name.len);
+        large->start_vector.n = 0;
+        buf_set(&large->key, b->key.name);
         version_vector_merge(&large->start_vector, &b->cursor.shown);
     }
-    large->position.len = 0;
-    buf_put(&large->position, position.at, position.len);
+    buf_set(&large->position, position);
 }
 
 /* ---- strings ---- */
@@ -310,12 +310,13 @@ static bool report_string_piece(struct site_feed_builder *b, const struct item *
         change.expire_at_ms = item->expires_at_ms;
         change.reread_at_ms = reread_at_ms(b->shard->site, item);
     }
-    put_change(b, change);
+    site_feed_put_change(b, change);
     /* The piece creates the key again if the reader has removed the key as expired. */
     if (offset > 0 && item->expires_at_ms != 0)
-        put_change(b, (struct feed_change){.op = FEED_EXPIRE,
-                                           .expire_at_ms = item->expires_at_ms,
-                                           .reread_at_ms = reread_at_ms(b->shard->site, item)});
+        site_feed_put_change(
+            b, (struct feed_change){.op = FEED_EXPIRE,
+                                    .expire_at_ms = item->expires_at_ms,
+                                    .reread_at_ms = reread_at_ms(b->shard->site, item)});
     if (offset + change.value.len == item->value.len) return true;
     store_u64le(next, offset + change.value.len);
     pause_large_key(b, (struct bytes){next, sizeof next});
@@ -369,12 +370,12 @@ static void report_document_text(struct site_feed_builder *b)
     if (b->is_full)
         append_string_effect(b, &e);
     else
-        put_change(b, (struct feed_change){.op = FEED_PUT,
-                                           .type = ITEM_JSON,
-                                           .field_kind = FEED_FIELD_PATH,
-                                           .field = BYTES_OF("$"),
-                                           .value = e.value,
-                                           .count = 1});
+        site_feed_put_change(b, (struct feed_change){.op = FEED_PUT,
+                                                     .type = ITEM_JSON,
+                                                     .field_kind = FEED_FIELD_PATH,
+                                                     .field = BYTES_OF("$"),
+                                                     .value = e.value,
+                                                     .count = 1});
     b->key.needs_expire_change |= b->key.expire_at_ms != 0;
     buf_free(&texts);
     /* Treat the key as a completed large key, or each further write of a node would repeat it. */
@@ -412,7 +413,7 @@ static void put_element_effect(struct site_feed_builder *b, const struct tree_el
         put.field = buf_bytes(&b->scratch);
         put.value = (struct bytes){e->key.at + 1, SCORE_BYTES};
     }
-    put_effect(b, put);
+    site_feed_put_effect(b, put);
 }
 
 /* Reports each concurrent value of the JSON element `e`. Returns false, and reports nothing, unless
@@ -426,8 +427,7 @@ static bool put_json_siblings(struct site_feed_builder *b, const struct tree_ele
     struct visible_state shown;
 
     if (b->shard->site->is_lww || !site_json_can_have_siblings(b->shard, e)) return false;
-    const struct cell *c = site_collection_load_cell(b->shard->site, document,
-                                                     (struct cell_name){ITEM_JSON, e->key});
+    const struct cell *c = site_json_load_cell(b->shard->site, document, e->key);
     if (!crdt_json_has_different_values(&c->reg) ||
         !cell_visible_state(c, CRDT_COLLECTION_NOW_MS, &shown) || shown.has_increments)
         return false;
@@ -458,16 +458,16 @@ static void report_field_ttl(struct site_feed_builder *b, struct bytes field)
         struct feed_change change = element_change(b, FEED_EXPIRE, field);
 
         change.expire_at_ms = expiry_ms;
-        put_change(b, change);
+        site_feed_put_change(b, change);
         return;
     }
     b->scratch.len = 0;
     field_ttl_append_key(&b->scratch, field);
     store_u64be(value, (uint64_t)expiry_ms);
-    put_effect(b, (struct effect){.kind = EFFECT_PUT,
-                                  .type = ITEM_HASH,
-                                  .field = buf_bytes(&b->scratch),
-                                  .value = {value, sizeof value}});
+    site_feed_put_effect(b, (struct effect){.kind = EFFECT_PUT,
+                                            .type = ITEM_HASH,
+                                            .field = buf_bytes(&b->scratch),
+                                            .value = {value, sizeof value}});
 }
 
 static void report_stored_element(struct site_feed_builder *b, const struct tree_element *e)
@@ -488,7 +488,7 @@ static void report_stored_element(struct site_feed_builder *b, const struct tree
     if (b->is_full)
         put_element_effect(b, e, change.value);
     else
-        put_change(b, change);
+        site_feed_put_change(b, change);
     if (b->key.type == ITEM_HASH) report_field_ttl(b, e->key);
 }
 
@@ -512,9 +512,9 @@ static void report_element(struct site_feed_builder *b, struct bytes field)
     if (exists)
         report_stored_element(b, &e);
     else if (b->is_full)
-        put_effect(b, (struct effect){.kind = EFFECT_REMOVE, .field = field});
+        site_feed_put_effect(b, (struct effect){.kind = EFFECT_REMOVE, .field = field});
     else
-        put_change(b, element_change(b, FEED_REMOVE, field));
+        site_feed_put_change(b, element_change(b, FEED_REMOVE, field));
 }
 
 /* Reports the elements of the open collection from the tree key `from` on. Returns whether
@@ -583,10 +583,10 @@ static void report_entire_key(struct site_feed_builder *b, bool replaces)
         return;
     }
     if (replaces && b->is_full)
-        put_effect(b, (struct effect){.kind = EFFECT_DELETE});
+        site_feed_put_effect(b, (struct effect){.kind = EFFECT_DELETE});
     else if (replaces)
-        put_change(b,
-                   (struct feed_change){.op = FEED_DELETE, .expired = b->key.type == ITEM_STRING});
+        site_feed_put_change(
+            b, (struct feed_change){.op = FEED_DELETE, .expired = b->key.type == ITEM_STRING});
     if (b->key.is_collection) (void)report_collection(b, none);
 }
 
@@ -670,11 +670,8 @@ static void report_strings_at(struct site_feed_builder *b, struct key_position p
 void site_feed_report_request_id(struct site_feed_builder *b, struct bytes key, struct bytes value)
 {
     site_feed_close_key(b);
-    effect_encode(b->changes, &(struct effect){.kind = EFFECT_PUT,
-                                               .flags = EFFECT_SYSTEM,
-                                               .type = ITEM_STRING,
-                                               .key = key,
-                                               .value = value});
+    const struct effect e = system_item_put(key, value, false);
+    effect_encode(b->changes, &e);
 }
 
 static void report_system_effect(struct site_feed_builder *b, const struct effect *e,

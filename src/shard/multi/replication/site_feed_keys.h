@@ -61,6 +61,10 @@ bool site_feed_is_in_large_key(const struct site_feed_cursor *c);
 /* Reports the key or element that the effect `e` of the log entry `dot` has changed. Call
  * site_feed_close_key() after the last effect. */
 void site_feed_report_effect(struct site_feed_builder *b, const struct effect *e, struct dot dot);
+/* These two functions append a change of the open key, in the JSON form and in the full form. */
+void site_feed_put_change(struct site_feed_builder *b, struct feed_change change);
+void site_feed_put_effect(struct site_feed_builder *b, struct effect e);
+
 /* Completes the changes of the key that was reported last. */
 void site_feed_close_key(struct site_feed_builder *b);
 /* Reports a key that a snapshot has found, unless the key is deleted. */

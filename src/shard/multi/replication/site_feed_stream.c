@@ -21,20 +21,16 @@ static void put_element(struct site_feed_builder *b, struct bytes field, struct 
 
     b->key.needs_expire_change |= b->key.expire_at_ms != 0;
     if (b->is_full)
-        effect_encode(b->changes, &(struct effect){.kind = EFFECT_PUT,
-                                                   .type = ITEM_STREAM,
-                                                   .key = b->key.name,
-                                                   .field = field,
-                                                   .value = value});
+        site_feed_put_effect(
+            b, (struct effect){
+                   .kind = EFFECT_PUT, .type = ITEM_STREAM, .field = field, .value = value});
     else
-        feed_change_write(
-            b->changes,
-            &(struct feed_change){.op = FEED_PUT,
-                                  .key = b->key.name,
-                                  .type = ITEM_STREAM,
-                                  .field_kind = is_entry ? FEED_FIELD_TREE_KEY : FEED_FIELD_NONE,
-                                  .field = is_entry ? field : (struct bytes){NULL, 0},
-                                  .value = value});
+        site_feed_put_change(
+            b, (struct feed_change){.op = FEED_PUT,
+                                    .type = ITEM_STREAM,
+                                    .field_kind = is_entry ? FEED_FIELD_TREE_KEY : FEED_FIELD_NONE,
+                                    .field = is_entry ? field : (struct bytes){NULL, 0},
+                                    .value = value});
 }
 
 static void put_stored_element(struct site_feed_builder *b, const struct tree_element *e)
@@ -54,14 +50,12 @@ static void put_stored_element(struct site_feed_builder *b, const struct tree_el
 static void put_removal(struct site_feed_builder *b, struct bytes field)
 {
     if (b->is_full)
-        effect_encode(b->changes,
-                      &(struct effect){.kind = EFFECT_REMOVE, .key = b->key.name, .field = field});
+        site_feed_put_effect(b, (struct effect){.kind = EFFECT_REMOVE, .field = field});
     else
-        feed_change_write(b->changes, &(struct feed_change){.op = FEED_REMOVE,
-                                                            .key = b->key.name,
-                                                            .type = ITEM_STREAM,
-                                                            .field_kind = FEED_FIELD_TREE_KEY,
-                                                            .field = field});
+        site_feed_put_change(b, (struct feed_change){.op = FEED_REMOVE,
+                                                     .type = ITEM_STREAM,
+                                                     .field_kind = FEED_FIELD_TREE_KEY,
+                                                     .field = field});
 }
 
 static void note_reported_entry(struct site_feed_key *k, struct bytes field)

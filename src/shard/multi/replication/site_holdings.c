@@ -5,7 +5,6 @@
 #include "meta/meta.h"
 #include "shard/multi/replication/site_replicated.h"
 #include "shard/multi/site.h"
-#include "shard/replica/corruption.h"
 #include "shard/replica/position.h"
 
 enum { MEMBER_BYTES = 5 };
@@ -90,9 +89,7 @@ static void add_member(struct site_holdings *h, struct server_id id, bool has_re
 
 static bool was_peer(const struct site *site, struct server_id id)
 {
-    for (uint32_t i = 0; i < site->n_ids; i++)
-        if (site->ids[i].v == id.v) return true;
-    return site->n_ids == 0;
+    return site->n_ids == 0 || server_ids_contain(site->ids, site->n_ids, id);
 }
 
 /* A removed server may not know the address of a member that joined later. Such a member got

@@ -15,14 +15,11 @@ static int64_t oldest_missing_write_us(struct shard *s, const struct version_vec
     struct log_index at = s->applied;
     struct raft_entry e;
     struct stamp stamp = {.time = 0};
-    struct bytes meta;
     int64_t time = 0;
 
     for (uint32_t steps = 0; n > 0 && steps < LOOKBACK_ENTRIES_MAX && at.v > 0; steps++, at.v--) {
         if (!site_get_log_entry(s, at, &e)) break;
-        if (e.kind != RAFT_COMMAND) continue;
-        (void)entry_effects_cursor(e.payload, &meta);
-        if (meta.len == 0 || !stamp_decode(meta, &s->site->stamp_deltas, &stamp)) continue;
+        if (!site_decode_stamp(s, &e, &stamp)) continue;
         if (version_vector_includes(peer, stamp_last_dot(&stamp))) continue;
         /* Count only this server's own writes. Another server's write may already have been old
          * when it arrived here, which would overstate the lag. */

@@ -75,7 +75,6 @@ static void add_dependency(struct site_loss *l, struct dot dot)
 void site_loss_on_entry(struct shard *s, const struct raft_entry *entry)
 {
     struct stamp stamp;
-    struct bytes meta;
 
     if (s->applied.v == 0 || entry->index.v <= s->applied.v || entry->term.v < s->applied_term.v)
         return;
@@ -86,9 +85,7 @@ void site_loss_on_entry(struct shard *s, const struct raft_entry *entry)
     if (entry->index.v > expected) count_lost(l, expected, entry->index.v - expected);
     if (entry->index.v > raft_last_index(s->raft).v + 1) l->counted_upto = entry->index;
     l->last_restored = entry->index;
-    if (entry->kind != RAFT_COMMAND) return;
-    (void)entry_effects_cursor(entry->payload, &meta);
-    if (!stamp_decode(meta, &s->site->stamp_deltas, &stamp)) return;
+    if (!site_decode_stamp(s, entry, &stamp)) return;
     add_dependency(l, (struct dot){stamp.dot.writer, stamp.dot.n - 1});
     for (uint32_t i = 0; i < stamp.n_deps; i++)
         add_dependency(l, stamp.deps[i]);

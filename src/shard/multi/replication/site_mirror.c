@@ -15,9 +15,7 @@
 #include "data/stream/stream_tree.h"
 #include "data/type.h"
 #include "meta/mirror_claim.h"
-#include "shard/keyspace_error.h"
 #include "shard/multi/site.h"
-#include "shard/replica/corruption.h"
 #include "shard/txn/record_codec.h"
 
 /* ---- the import replica ---- */
@@ -29,23 +27,11 @@ struct server_id site_mirror_import_replica(const struct meta *m, struct group_i
     return record != NULL ? record->import_replica : (struct server_id){0};
 }
 
-static const struct meta_shard *own_record(const struct shard *s)
-{
-    return s->config.meta != NULL ? meta_shard(s->config.meta, s->config.group) : NULL;
-}
-
-static bool has_write_command(const struct shard_request *q)
-{
-    for (uint32_t i = 0; i < q->n_commands; i++)
-        if ((q->commands[i]->flags & CF_WRITE) != 0) return true;
-    return false;
-}
-
 bool site_mirror_delays_request(const struct shard *s, const struct shard_request *q)
 {
-    const struct meta_shard *record = own_record(s);
+    const struct meta_shard *record = shard_meta_record(s);
 
-    if (record == NULL || !has_write_command(q)) return false;
+    if (record == NULL || !shard_request_has_flag(q, CF_WRITE)) return false;
     const uint64_t logged = shard_raft_status(s).config.version;
     const bool is_mirror = meta_shard_is_multi_mirror(s->config.meta, record);
     /* The replica loads its options only some time after the metadata has changed. */
@@ -61,7 +47,7 @@ bool site_mirror_delays_request(const struct shard *s, const struct shard_reques
 void site_mirror_extend_condition(const struct shard *s, const struct shard_request *q,
                                   struct shard_reply_condition *condition)
 {
-    if (!has_write_command(q)) return;
+    if (!shard_request_has_flag(q, CF_WRITE)) return;
     /* A repetition may change nothing, and then depends on an earlier entry. */
     condition->index = raft_last_index(s->raft);
     condition->awaits_second_replica = !IS_MUTANT(s->config.mutant, mirror_acks_alone);
@@ -69,7 +55,7 @@ void site_mirror_extend_condition(const struct shard *s, const struct shard_requ
 
 bool site_mirror_is_replicated(const struct shard *s)
 {
-    const struct meta_shard *record = own_record(s);
+    const struct meta_shard *record = shard_meta_record(s);
     struct causal_peer_status peer;
 
     if (record == NULL) return s->config.meta == NULL;
@@ -166,6 +152,15 @@ static void emit(const struct mirror_write *w, struct effect e)
     w->view->emit(w->view->ctx, &e);
 }
 
+/* Emits the change of an element or a document, without the source's TTL and increments. */
+static void emit_element(const struct mirror_write *w, const struct effect *e)
+{
+    emit(
+        w,
+        (struct effect){
+            .kind = e->kind, .type = e->type, .key = e->key, .field = e->field, .value = e->value});
+}
+
 /* Returns the type of the key's collection, or ITEM_STRING if the key is a string or absent. */
 static enum item_type find_collection(const struct mirror_write *w, struct bytes key,
                                       struct item *item)
@@ -199,11 +194,7 @@ static enum error_code put_element(struct mirror_write *w, const struct effect *
     if (!fits_type(e, e->type) || e->value.len > CRDT_COLLECTION_ELEMENT_MAX ||
         !crdt_collection_is_valid_write((struct cell_name){e->type, e->field}, &write, false))
         return ERROR_EFFECTS_INVALID;
-    emit(w, (struct effect){.kind = EFFECT_PUT,
-                            .type = e->type,
-                            .key = e->key,
-                            .field = e->field,
-                            .value = e->value});
+    emit_element(w, e);
     return ERROR_NONE;
 }
 
@@ -230,11 +221,7 @@ static enum error_code change_stream(struct mirror_write *w, const struct effect
         return ERROR_EFFECTS_INVALID;
     if (e->value.len > CRDT_COLLECTION_ELEMENT_MAX) return ERROR_MANY_VALUE;
     if (e->kind == EFFECT_PUT || find_collection(w, e->key, &item) == ITEM_STREAM)
-        emit(w, (struct effect){.kind = e->kind,
-                                .type = e->type,
-                                .key = e->key,
-                                .field = e->field,
-                                .value = e->value});
+        emit_element(w, e);
     return ERROR_NONE;
 }
 
@@ -267,11 +254,7 @@ static enum error_code edit_document(struct mirror_write *w, const struct effect
     if (error != ERROR_NONE) return error;
     check(json_edit_decode(e, &edit));
     if (json_key_depth(edit.tree_key) == 0 || find_collection(w, e->key, &item) == ITEM_JSON)
-        emit(w, (struct effect){.kind = EFFECT_PUT,
-                                .type = ITEM_JSON,
-                                .key = e->key,
-                                .field = e->field,
-                                .value = e->value});
+        emit_element(w, e);
     return ERROR_NONE;
 }
 
@@ -383,7 +366,6 @@ static enum error_code apply_effect(struct mirror_write *w, const struct effect 
  * have the same dot, so a second value in the same entry would replace the first. */
 static void write_next_siblings(struct mirror_write *w, struct wall_time now)
 {
-    struct shard_reply_condition condition;
     struct bytes value;
     size_t remaining_bytes = 0;
 
@@ -392,7 +374,7 @@ static void write_next_siblings(struct mirror_write *w, struct wall_time now)
 
         if (cursor_remaining(&p.values) == 0) continue;
         if (remaining_bytes == 0) {
-            evaluation_end_entry(w->shard, READ_ANY, &condition);
+            shard_end_entry(w->shard);
             evaluation_begin_entry(w->shard, now);
         }
         check(get_blob(&p.values, &value));

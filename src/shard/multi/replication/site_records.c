@@ -8,13 +8,15 @@
 struct site_record_reader site_records_new(struct mem *mem, struct store *store,
                                            struct cell_format format)
 {
-    return (struct site_record_reader){.store = store,
-                                       .format = format,
-                                       .cell = cell_new(mem, format.lww),
-                                       .record = buf_new(mem),
-                                       .value_buf = buf_new(mem),
-                                       .meta = buf_new(mem),
-                                       .value_encoded = buf_new(mem)};
+    return (struct site_record_reader){
+        .store = store,
+        .format = format,
+        .items = {.at = system_kind_start(SYSTEM_MIRROR), .steps = WALK_UNLIMITED},
+        .cell = cell_new(mem, format.lww),
+        .record = buf_new(mem),
+        .value_buf = buf_new(mem),
+        .meta = buf_new(mem),
+        .value_encoded = buf_new(mem)};
 }
 
 void site_records_free(struct site_record_reader *r)
@@ -68,18 +70,12 @@ bool site_is_transferred_item(struct bytes key)
 /* Appends the next system item that a state transfer includes. */
 static bool append_inherited_item(struct site_record_reader *r)
 {
-    const struct key_position first = system_kind_start(SYSTEM_MIRROR);
-    struct key_position at;
     struct bytes key;
     struct item item;
 
-    if (r->item_position.v == 0) r->item_position = first;
     do {
-        if (!store_next_key(r->store, r->item_position, r->item_skip, &at, &key, &item) ||
-            key.at[0] > SYSTEM_FORMER_LOG)
+        if (!store_walk(r->store, &r->items, &key, &item) || key.at[0] > SYSTEM_FORMER_LOG)
             return false;
-        r->item_skip = at.v == r->item_position.v ? r->item_skip + 1 : 1;
-        r->item_position = at;
     } while (!site_is_transferred_item(key));
     buf_put_u8(&r->record, ITEM_NONE);
     buf_put_blob(&r->record, key);
@@ -100,7 +96,7 @@ static bool next_record(void *ctx, uint64_t *place, struct bytes *record)
     if (!r->has_ended && (site_records_append_next(r, &r->record, &cell) || r->walk.is_paused))
         *place = r->walk.position.v;
     else if (append_inherited_item(r))
-        *place = r->item_position.v;
+        *place = r->items.at.v;
     else
         return false;
     *record = buf_bytes(&r->record);

@@ -28,8 +28,7 @@ struct site_record_reader {
     uint64_t count; /* The number of cells that were read. */
     bool has_ended;
     /* Where the scan of the system items continues, after the last cell. */
-    struct key_position item_position;
-    uint32_t item_skip;
+    struct key_walk items;
     struct cell cell;
     struct buf record, value_buf, meta, value_encoded;
 };

@@ -9,7 +9,6 @@
 #include "shard/multi/replication/site_replicated.h"
 #include "shard/multi/replication/site_unsent.h"
 #include "shard/multi/site.h"
-#include "shard/replica/corruption.h"
 #include "shard/replica/relog.h"
 #include "shard/rtt.h"
 
@@ -181,12 +180,10 @@ void site_recovery_on_members_changed(struct shard *s)
 static bool is_in_log(const struct shard *s, const struct raft_entry *e)
 {
     struct stamp stamp;
-    struct bytes meta;
 
-    (void)entry_effects_cursor(e->payload, &meta);
     return e->index.v <= shard_raft_status(s).base.v ||
            raft_term_at(s->raft, e->index).v == e->term.v ||
-           (s->site->n_ids == 1 && stamp_decode(meta, &s->site->stamp_deltas, &stamp) &&
+           (s->site->n_ids == 1 && site_decode_stamp(s, e, &stamp) &&
             version_vector_includes(causal_logged_vector(s->site->causal), stamp.dot));
 }
 
@@ -245,7 +242,7 @@ static bool has_caught_up(struct shard *s, struct site_recovery *r, struct shard
                                                                          PEERS_WAIT_ROUND_TRIPS,
                                                                          shard_rtt_ns(s))};
     if (n_reports < n_peers && s->now.ns < until.ns) {
-        if (out->wake.ns == 0 || until.ns < out->wake.ns) out->wake = until;
+        shard_out_wake_by(out, until);
         return false;
     }
     site_loss_stop_waiting(s);

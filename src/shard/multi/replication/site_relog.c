@@ -7,7 +7,6 @@
 #include "crdt/lifetime.h"
 #include "shard/multi/site.h"
 #include "shard/replica/corruption.h"
-#include "shard/replica/relog.h"
 
 struct relog_call {
     struct shard *s;
@@ -73,7 +72,6 @@ static void list_current_versions(struct shard *s, const struct effect *e,
 static void remove_replaced_collections(const struct relog_call *call)
 {
     struct shard *s = call->s;
-    struct shard_reply_condition condition;
     struct effect e;
     struct item item;
 
@@ -84,7 +82,7 @@ static void remove_replaced_collections(const struct relog_call *call)
         if (site_find_key(s, e.key, &item) && !item_is_string(item.type))
             shard_emit_effect(
                 s, &(struct effect){.kind = EFFECT_DELETE, .flags = EFFECT_EVICTED, .key = e.key});
-        evaluation_end_entry(s, READ_ANY, &condition);
+        shard_end_entry(s);
     }
 }
 
@@ -100,8 +98,7 @@ static void encode_entry(const void *arg)
     stamp_encode(meta, &call->stamp);
     entry_encode_meta(call->payload, buf_bytes(meta));
     for (struct cursor in = call->effects; effect_decode(&in, &e) == EFFECT_OK;) {
-        meta->len = 0;
-        buf_put(meta, e.meta.at, e.meta.len);
+        buf_set(meta, e.meta);
         if (replaces_all_versions(s, &e, &call->stamp))
             list_current_versions(s, &e, &call->stamp, meta);
         if (meta->len <= ITEM_META_MAX) e.meta = buf_bytes(meta);

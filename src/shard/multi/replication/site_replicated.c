@@ -7,7 +7,6 @@
 #include "shard/multi/replication/site_holdings.h"
 #include "shard/multi/replication/site_recovery.h"
 #include "shard/multi/site.h"
-#include "shard/replica/corruption.h"
 
 enum {
     SAVE_EVERY_MS = 1000,
@@ -91,7 +90,7 @@ void site_replicated_save(struct shard *s, struct wal *wal, struct shard_out *ou
     if (!r->may_have_changed || m == NULL || m->cluster.feature_level < META_FEATURE_REPLICATED)
         return;
     if (s->now.ns < r->save_at.ns) {
-        if (out->wake.ns == 0 || r->save_at.ns < out->wake.ns) out->wake = r->save_at;
+        shard_out_wake_by(out, r->save_at);
         return;
     }
     if (!wal_has_space(wal)) return;

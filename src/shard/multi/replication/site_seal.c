@@ -26,9 +26,7 @@ static bool is_connected(const struct shard *s, struct server_id id)
 {
     struct causal_peer_status peer;
 
-    for (uint32_t i = 0; causal_get_peer_status(s->site->causal, i, s->now, &peer); i++)
-        if (peer.id.v == id.v) return peer.is_connected;
-    return false;
+    return site_find_peer_status(s, id, &peer) && peer.is_connected;
 }
 
 static bool has_queued_follow_ups(const struct site *site)
@@ -102,7 +100,6 @@ static void log_deletions(const void *arg)
 {
     const struct deletion_step *step = arg;
     struct shard *s = step->s;
-    struct shard_reply_condition condition;
     struct effect e;
 
     evaluation_begin_entry(s, s->wall);
@@ -110,7 +107,7 @@ static void log_deletions(const void *arg)
     adopted_mark_entry(s, step->prefix);
     for (struct cursor in = cursor_of(step->deletions); effect_decode(&in, &e) == EFFECT_OK;)
         shard_emit_effect(s, &(struct effect){.kind = EFFECT_DELETE, .key = e.key});
-    evaluation_end_entry(s, READ_ANY, &condition);
+    shard_end_entry(s);
 }
 
 /* Returns whether every other replica has the entries of this replica's writers up to `last`. */

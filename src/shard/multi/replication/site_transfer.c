@@ -5,7 +5,6 @@
 
 #include "base/mutation.h"
 #include "base/rtt.h"
-#include "shard/replica/corruption.h"
 #include "shard/reshard/hooks.h"
 #include "shard/reshard/source_state.h"
 #include "shard/rtt.h"

@@ -101,8 +101,7 @@ struct site_receiver {
     struct block *part;
     bool is_last;
     /* Position of the scan over the system items of this replica's checkpoint. */
-    struct key_position system_from;
-    uint32_t system_skip;
+    struct key_walk system_walk;
     /* Bytes of the entry after `applied` that are already replayed. */
     size_t replayed_bytes;
     bool caught_up; /* The last replay step reached the end of the durable log. */

@@ -148,10 +148,7 @@ static void apply_pending_bulk_writes(struct shard *s, struct site_receiver *t,
 static bool merge_inherited_item(struct shard *s, struct site_receiver *t, struct bytes key,
                                  struct cursor *in)
 {
-    struct effect e = {.kind = EFFECT_PUT,
-                       .flags = EFFECT_SYSTEM | EFFECT_CREATED,
-                       .type = ITEM_STRING,
-                       .key = key};
+    struct effect e = system_item_put(key, BYTES_OF(""), true);
     struct stream_record theirs;
     struct item item;
 
@@ -209,7 +206,8 @@ void site_merge_local_cells(struct shard *s, struct site_receiver *t)
                 continue;
             }
             t->phase = TRANSFER_COPY_SYSTEM_ITEMS;
-            t->system_from = system_kind_start(0);
+            t->system_walk = (struct key_walk){
+                .at = system_kind_start(0), .steps = WALK_UNLIMITED, .includes_tombstones = true};
             return;
         }
         replica_budget_spend(s, cell_merge_units(our.bytes));
@@ -222,23 +220,16 @@ void site_merge_local_cells(struct shard *s, struct site_receiver *t)
 
 void site_merge_system_items(struct shard *s, struct site_receiver *t)
 {
-    struct key_position place;
     struct bytes key;
     struct item item, newer;
 
     for (const uint64_t end = replica_budget_step_end(s); site_step_has_budget(s, end);) {
-        if (!store_next_key_or_tombstone(t->local_checkpoint, t->system_from, t->system_skip,
-                                         &place, &key, &item)) {
+        if (!store_walk(t->local_checkpoint, &t->system_walk, &key, &item)) {
             t->phase = TRANSFER_WRITE_MERGED;
             return;
         }
-        const struct effect e = {
-            .kind = EFFECT_PUT,
-            .flags = EFFECT_SYSTEM | EFFECT_CREATED,
-            .type = item.type,
-            .key = key,
-            .value = item.value,
-        };
+        struct effect e = system_item_put(key, item.value, true);
+        e.type = item.type;
         /* Skip the records of deleted B+trees. The new store has none of their pages, and may reuse
          * their ids. */
         if (key.at[0] != SYSTEM_DELETED_TREE &&
@@ -246,7 +237,5 @@ void site_merge_system_items(struct shard *s, struct site_receiver *t)
               store_find_system_item(t->merged_store, key, &newer)))
             store_apply(t->merged_store, store_checkpoint_base(t->local_checkpoint).index, &e);
         replica_budget_spend(s, 1 + item.value.len / BUDGET_UNIT_BYTES);
-        t->system_skip = place.v == t->system_from.v ? t->system_skip + 1 : 1;
-        t->system_from = place;
     }
 }

@@ -9,7 +9,6 @@
 #include "shard/multi/replication/site_recovery.h"
 #include "shard/multi/replication/site_replicated.h"
 #include "shard/multi/site.h"
-#include "shard/replica/corruption.h"
 #include "shard/replica/repair.h"
 #include "shard/rtt.h"
 
@@ -37,11 +36,6 @@ enum site_unsent_state shard_unsent_state(const struct shard *s)
     return (current_causes(s) & ~u->causes) != 0 ? UNSENT_SENDING : u->state;
 }
 
-static void wake_at(struct shard_out *out, struct instant at)
-{
-    if (out->wake.ns == 0 || at.ns < out->wake.ns) out->wake = at;
-}
-
 /* ---- the peers ---- */
 
 struct peer_reports {
@@ -56,8 +50,7 @@ struct peer_reports {
  * leaving peer had at first. Such a peer still counts if this replica is the only one to stay. */
 static bool keeps_writes(const struct shard *s, struct server_id peer)
 {
-    const struct meta *m = s->config.meta;
-    const struct meta_shard *record = m != NULL ? meta_shard(m, s->config.group) : NULL;
+    const struct meta_shard *record = shard_meta_record(s);
 
     return record == NULL || meta_shard_has_member(record, peer) ||
            (record->n_voters == 1 && record->voters[0].v == s->config.self.v);
@@ -133,22 +126,13 @@ static bool has_dependencies(const struct version_vector *v, const struct stamp 
     return version_vector_get(v, stamp->dot.writer) + 1 >= stamp->dot.n;
 }
 
-static bool decode_stamp(struct shard *s, const struct raft_entry *e, struct stamp *out)
-{
-    struct bytes meta;
-
-    if (e->kind != RAFT_COMMAND) return false;
-    (void)entry_effects_cursor(e->payload, &meta);
-    return stamp_decode(meta, &s->site->stamp_deltas, out);
-}
-
 /* Adds the entry to `m`, if the peers lack the entry and can apply it. */
 static void add_entry(struct shard *s, struct peer_reports *p, const struct raft_entry *e,
                       struct entries_message *m)
 {
     struct stamp stamp;
 
-    if (!decode_stamp(s, e, &stamp) || version_vector_includes(&p->kept, stamp.dot)) return;
+    if (!site_decode_stamp(s, e, &stamp) || version_vector_includes(&p->kept, stamp.dot)) return;
     if (!has_dependencies(&p->available, &stamp) ||
         IS_MUTANT(s->config.mutant, site_discards_unsent_store, site_discards_unsent_log)) {
         s->site->unsent.has_skipped = true;
@@ -168,7 +152,7 @@ static bool get_durable_entry(struct shard *s, const struct wal *wal, struct log
 
     if (site_get_log_entry(s, index, e))
         return shard_has_lost_checkpoint(s) || index.v <= shard_raft_status(s).commit.v ||
-               !decode_stamp(s, e, &stamp);
+               !site_decode_stamp(s, e, &stamp);
     if (index.v == u->next.v && !s->site->is_reading_wal) {
         site_request_wal_read(s, index, out);
         out->load.upto = last_index_to_send(s, wal);
@@ -202,7 +186,7 @@ static bool fill_message(struct shard *s, const struct wal *wal, struct peer_rep
         u->next = index;
         u->next_orphan = orphan;
     }
-    wake_at(out, s->now);
+    shard_out_wake_by(out, s->now);
     return false;
 }
 
@@ -235,7 +219,7 @@ static bool continue_pass(struct shard *s, const struct wal *wal, struct peer_re
         has_ended = fill_message(s, wal, p, &m, out);
     }
     if (m.last.n > 0) send_message(s, p, &m);
-    if (u->awaited.n > 0) wake_at(out, u->resend_at);
+    if (u->awaited.n > 0) shard_out_wake_by(out, u->resend_at);
     buf_free(&m.body);
     return has_ended;
 }
@@ -261,7 +245,7 @@ static enum site_unsent_state advance(struct shard *s, const struct wal *wal,
         return UNSENT_NONE;
     if (p->n_reports == u->n_reports && !p->has_all_reports) return UNSENT_AWAITS_PEER;
     u->next.v = 0;
-    wake_at(out, s->now);
+    shard_out_wake_by(out, s->now);
     return UNSENT_SENDING;
 }
 

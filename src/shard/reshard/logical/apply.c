@@ -7,7 +7,6 @@
 #include "meta/reshard.h"
 #include "shard/multi/site.h"
 #include "shard/paxos/acceptor.h"
-#include "shard/replica/corruption.h"
 #include "shard/reshard/logical/destination.h"
 #include "shard/txn/record_codec.h"
 #include "store/corruption.h"
@@ -261,8 +260,6 @@ static enum error_code run_as_import(struct shard *s, struct logical_write *w)
 
 enum logical_write_result logical_write_entry(struct shard *s, struct logical_write *w)
 {
-    struct shard_reply_condition condition;
-
     if (s->acceptor != NULL) {
         struct cursor in = w->effects;
         const struct effect first = next_effect(&in);
@@ -280,7 +277,7 @@ enum logical_write_result logical_write_entry(struct shard *s, struct logical_wr
         if (is_corrupt) return LOGICAL_CORRUPT;
         return error == ERROR_WRITE_MEMORY ? LOGICAL_WAITS : LOGICAL_UNSUITABLE;
     }
-    evaluation_end_entry(s, READ_ANY, &condition);
+    shard_end_entry(s);
     if (s->acceptor != NULL) w->ticket = s->acceptor->ticket;
     w->budget_bytes -= ENTRY_WORK_BYTES;
     return LOGICAL_WRITTEN;

@@ -66,14 +66,13 @@ static void free_first_batch(const struct shard *s, struct logical_destination *
 void logical_destination_free(struct shard *s)
 {
     struct logical_destination *d = s->reshard.destination;
-    uint64_t at = 0, source;
-    void *stream;
+    uint64_t at = 0;
 
     if (d == NULL) return;
     while (d->first != NULL)
         free_first_batch(s, d);
-    while (hmap_next(&d->streams, &at, &source, &stream))
-        mem_free(s->config.mem, stream, sizeof(struct received_stream));
+    for (struct received_stream *x; (x = hmap_next_value(&d->streams, &at)) != NULL;)
+        mem_free(s->config.mem, x, sizeof *x);
     hmap_free(&d->streams);
     mem_free(s->config.mem, d, sizeof *d);
     s->reshard.destination = NULL;
@@ -237,11 +236,10 @@ static void continue_with_record(struct shard *s, struct queued_batch *b)
 /* Logs the next entry of the first unwritten batch. Returns false if the replica must wait. */
 static bool write_next_entry(struct shard *s, int64_t *budget_bytes)
 {
-    static const struct shard_request none = {.n_commands = 0};
     struct logical_destination *d = s->reshard.destination;
     struct queued_batch *b = d->unwritten;
 
-    if (shard_check_can_write(s, &none) != SHARD_ACCEPTED) return false;
+    if (shard_check_can_log(s) != SHARD_ACCEPTED) return false;
     if (b->effects.at == b->effects.end) continue_with_record(s, b);
     struct logical_write w = {.effects = b->effects, .budget_bytes = *budget_bytes};
     const enum logical_write_result result = logical_write_entry(s, &w);

@@ -117,8 +117,7 @@ static enum source_pause read_site_entry(struct shard *s, struct source_status *
 
     l->effects = entry.changes;
     if (result == SITE_FEED_ENTRY) {
-        l->cursor.len = 0;
-        buf_put(&l->cursor, entry.id.at, entry.id.len);
+        buf_set(&l->cursor, buf_bytes(&entry.id));
         l->has_scanned_all = entry.has_scanned_all;
         l->next_read_request_at.ns = 0;
         on_entry_read(s, entry.next_index, entry.is_current);

@@ -123,8 +123,7 @@ static enum source_pause route_string(struct shard *s, struct reshard_stream *to
     if (is_large && !source_begin_large_value(s, to, &put, to->record.position)) return PAUSE_TIMER;
     l->string_index = r.changed_at;
     l->string_len = r.string_len;
-    l->string_key.len = 0;
-    buf_put(&l->string_key, r.key.at, r.key.len);
+    buf_set(&l->string_key, r.key);
     if (is_large) return append_string_pieces(s, to, budget_bytes);
     r.len = r.string_len;
     if (!read_key(s, &r, budget_bytes)) return PAUSE_EVENT;

@@ -4,7 +4,6 @@
 
 #include "base/hash.h"
 #include "base/mutation.h"
-#include "meta/reshard.h"
 #include "shard/paxos/acceptor.h"
 #include "shard/txn/record_codec.h"
 #include "store/readers/export.h"
@@ -44,11 +43,6 @@ enum source_pause logical_fail(struct shard *s, enum reshard_failure failure, st
     return PAUSE_EVENT;
 }
 
-static void add_effect(struct reshard_stream *to, const struct effect *e)
-{
-    reshard_stream_add_effect(to, e, to->record.position);
-}
-
 /* ---- system items ---- */
 
 static bool stream_has_slot(const struct shard *s, const struct reshard_stream *x, uint32_t slot)
@@ -82,7 +76,7 @@ static void route_request_id(struct shard *s, struct effect e)
     for (struct reshard_stream *x = src->streams; x < src->streams + src->n_streams; x++)
         if (e.key.at[0] == SYSTEM_DEDUP ||
             stream_has_slot(s, x, acceptor_slot_of_system_key(e.key)))
-            add_effect(x, &e);
+            reshard_stream_add_effect(x, &e, x->record.position);
 }
 
 /* Only MODE raft has locks, so no destination of a source with locks can store one. */
@@ -120,7 +114,7 @@ enum source_pause logical_route_effect(struct shard *s, const struct effect *e,
         return source_route_large_effect(s, to, &sent, budget_bytes);
     if (source_is_window_full(src)) return PAUSE_EVENT;
     if (is_system) pause = route_system_effect(s, e);
-    if (to != NULL) add_effect(to, &sent);
+    if (to != NULL) reshard_stream_add_effect(to, &sent, to->record.position);
     *budget_bytes -= (int64_t)(EFFECT_WORK_BYTES + src->totals.queued_bytes - before);
     return pause;
 }

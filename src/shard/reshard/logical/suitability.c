@@ -6,7 +6,6 @@
 #include "data/collection/chunks.h"
 #include "data/multi/siblings.h"
 #include "data/stream/stream_tree.h"
-#include "meta/record.h"
 #include "meta/reshard.h"
 #include "shard/multi/site_json.h"
 #include "store/corruption.h"
@@ -71,14 +70,6 @@ static enum policy_mode destination_mode(const struct search_step *x)
 static void report(const struct search_step *x, enum obstacle obstacle, struct bytes key)
 {
     if (wants(x, obstacle)) x->search->found(x->search->ctx, obstacle, key);
-}
-
-static bool is_moving(const struct search_step *x, struct bytes key)
-{
-    struct bytes prefix;
-
-    return x->search->prefix.len == 0 ||
-           (meta_key_prefix(key, &prefix) && bytes_equal(prefix, x->search->prefix));
 }
 
 /* ---- trees ---- */
@@ -168,8 +159,7 @@ static bool is_unresolved_scalar(struct shard *s, struct crdt_collection *b,
                                  const struct tree_element *e)
 {
     if (!site_json_can_have_siblings(s, e)) return false;
-    const struct reg *r =
-        &site_collection_load_cell(s->site, b, (struct cell_name){ITEM_JSON, e->key})->reg;
+    const struct reg *r = &site_json_load_cell(s->site, b, e->key)->reg;
     if (s->site->has_whole_documents && r->n > 1) {
         struct buf texts = buf_new(b->mem);
         const bool differ = crdt_json_put_siblings(&texts, b, r, false,
@@ -269,7 +259,7 @@ static bool note_candidate(void *ctx, struct key_position position, struct bytes
 
     (void)position;
     const bool is_plain = x->shard->site != NULL ? item.meta.len > 1 : item.type == ITEM_STRING;
-    if (!is_moving(x, key)) return true;
+    if (!prefix_covers_key(x->search->prefix, key)) return true;
     if (is_plain) {
         count_string(x, key, &item);
         return true;
@@ -320,7 +310,7 @@ static void search_locks(struct search_step *x)
         search->position = found || w.is_paused ? w.at.v : SUITABILITY_COMPLETE;
         if (!found) return;
         const struct bytes name = {key.at + 1, key.len - 1};
-        if (is_moving(x, name)) report(x, OBSTACLE_LOCK, name);
+        if (prefix_covers_key(x->search->prefix, name)) report(x, OBSTACLE_LOCK, name);
     }
 }
 

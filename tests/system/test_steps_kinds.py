@@ -99,6 +99,18 @@ def test_a_pipeline_of_costly_commands_takes_many_iterations(cluster, is_leader)
         assert c.pipeline([("LPOP", f"{key}{i}") for i in range(n)]) == [r for r, in replies]
 
 
+def test_costly_writes_that_share_an_entry_take_many_iterations(make_cluster):
+    server, n = make_cluster(1)[0], 60
+    assert server.ask("KEYSPACE", "CREATE", "m", "MODE", "multi") == "OK"
+    with server.conn(timeout=120) as c:
+        wait_until(lambda: c("SET", "m:ready", 1) == "OK")
+        before = counters([server], "loop_iterations")
+        commands = [("SADD", "m:set", *range(i * 1500, (i + 1) * 1500)) for i in range(n)]
+        assert c.pipeline(commands) == [1500] * n
+        assert counters([server], "loop_iterations") - before > n // 3
+        assert c("SCARD", "m:set") == n * 1500
+
+
 def test_short_reads_overtake_a_large_request_and_see_none_of_its_changes(make_cluster):
     server = make_cluster(1)[0]
     assert server.ask("MSET", "other", 1, "first", 0) == "OK"

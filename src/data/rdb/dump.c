@@ -2,6 +2,7 @@
 /* Writes the parts of a DUMP payload. dump.h describes the format. */
 #include "data/rdb/dump.h"
 
+#include "base/in_steps.h"
 #include "data/collection/field_ttl.h"
 #include "data/type.h"
 
@@ -37,7 +38,7 @@ void dump_put_string(struct buf *out, struct bytes s)
 void dump_put_list(struct buf *out, struct dump_list *items)
 {
     dump_put_length(out, items->n);
-    buf_put(out, items->encoded.at, items->encoded.len);
+    buf_put_in_steps(out, buf_bytes(&items->encoded));
     buf_free(&items->encoded);
     items->n = 0;
 }

@@ -409,7 +409,10 @@ static bool run_commands(struct shard *s, const struct shard_request *q, struct 
             rollback_request(s, q, reply->out, start, at);
     }
     end_deferral(s, outer);
-    steps_charge_request(s->config.budget, q, work_max - mem_temporary(s->config.mem)->work_left);
+    /* A request that could not be stopped at its limit has a raised counter, and the difference
+     * wraps around to a huge amount of work. */
+    steps_charge_request(s->config.budget, q,
+                         (uint64_t)(work_max - mem_temporary(s->config.mem)->work_left));
     if (UNLIKELY(s->view.is_in_steps))
         steps_await_retry(s);
     else

@@ -41,7 +41,7 @@ uint64_t shard_fetch_keys(struct shard *s, const struct shard_request *q)
             fetch_key(s, q->args[i][at], &last, &n);
     /* The limit keeps a request from being delayed by its own lookups. */
     const uint64_t work_max = replica_budget_step_work(s->config.budget) / 2;
-    steps_charge_request(s->config.budget, q, (int64_t)min_u64(n_keys * WORK_KEY, work_max));
+    steps_charge_request(s->config.budget, q, min_u64((uint64_t)n_keys * WORK_KEY, work_max));
     return last;
 }
 

@@ -2,6 +2,7 @@
 /* The queue of sites that wait for time or memory, and the size of the windows. See
  * replica_budget.h. */
 #include "shard/replica/replica_budget.h"
+#include "base/minmax.h"
 #include "base/mutation.h"
 #include "shard/replica/corruption.h"
 #include "shard/replica/shard_internal.h"
@@ -56,10 +57,11 @@ void replica_budget_spend(struct shard *s, uint64_t units)
 void replica_budget_charge_command(struct replica_budget *b, uint32_t command_id, uint64_t work)
 {
     _Static_assert((int)COMMAND_END <= BUDGET_COMMANDS_MAX, "each command needs a bit");
+    const uint64_t work_max = 2 * replica_budget_step_work(b);
 
     b->costly_commands[command_id / 64] |= UINT64_C(1) << command_id % 64;
-    b->costly_work += work;
-    b->delays_requests = b->costly_work >= 2 * replica_budget_step_work(b);
+    b->costly_work += min_u64(work, work_max);
+    b->delays_requests = b->costly_work >= work_max;
 }
 
 bool replica_budget_resume_commands(struct replica_budget *b)

@@ -215,12 +215,11 @@ static inline uint32_t steps_command_id(const struct shard_request *q)
 
 /* Counts `work` against this iteration's budget, if it makes the request costly. */
 static inline void steps_charge_request(struct replica_budget *b, const struct shard_request *q,
-                                        int64_t work)
+                                        uint64_t work)
 {
     enum { COSTLY_WORK = 32 * WORK_PER_UNIT };
 
-    if (UNLIKELY(work > COSTLY_WORK))
-        replica_budget_charge_command(b, steps_command_id(q), (uint64_t)work);
+    if (UNLIKELY(work > COSTLY_WORK)) replica_budget_charge_command(b, steps_command_id(q), work);
 }
 
 /* Returns whether a read has failed since the current evaluation began. */

@@ -109,6 +109,12 @@ void eval_reply_error_with_command(const struct command_call *call, enum error_c
     reply_errorf(call->reply, error_by_code(error)->text, call->command->name);
 }
 
+bool eval_require_arity(const struct command_call *call, bool holds)
+{
+    if (!holds) eval_reply_error_with_command(call, ERROR_ARITY);
+    return holds;
+}
+
 uint32_t eval_match_keyword(struct bytes word, const char *const *names, uint32_t n)
 {
     uint32_t i = 0;

@@ -98,6 +98,11 @@ static inline bool eval_fail(const struct command_call *call, enum error_code er
     eval_reply_error(call, error);
     return false;
 }
+/* Returns `holds`. If that is false, replies with the error `error`. */
+static inline bool eval_require(const struct command_call *call, bool holds, enum error_code error)
+{
+    return holds || eval_fail(call, error);
+}
 /* Returns true if `error` is ERROR_NONE. Otherwise replies with that error. */
 static inline bool eval_require_ok(const struct command_call *call, enum error_code error)
 {
@@ -105,6 +110,8 @@ static inline bool eval_require_ok(const struct command_call *call, enum error_c
 }
 /* Replies with the error `error`, replacing %s in its text with the command's name. */
 void eval_reply_error_with_command(const struct command_call *call, enum error_code error);
+/* Returns `holds`. If that is false, replies that the number of arguments is wrong. */
+bool eval_require_arity(const struct command_call *call, bool holds);
 /* Implements eval_check_collection_allowed() for MODE paxos and for old feature levels. */
 enum error_code eval_check_restricted_collection(const struct view *view, enum item_type type,
                                                  uint64_t n);

@@ -49,10 +49,8 @@ void eval_publish(const struct command_call *call)
     const enum subscription_kind kind = call->command->id == COMMAND_PUBLISH ? CHANNEL_NAME
                                                                              : CHANNEL_SHARD;
 
-    if (out == NULL || call->args[2].len > CHANNEL_MESSAGE_MAX) {
-        eval_reply_error(call, out == NULL ? ERROR_PUBLISH_APART : ERROR_PUBLISH_LONG);
-        return;
-    }
+    if (!eval_require(call, out != NULL, ERROR_PUBLISH_APART)) return;
+    if (!eval_require(call, call->args[2].len <= CHANNEL_MESSAGE_MAX, ERROR_PUBLISH_LONG)) return;
     reply_int(call->reply, (int64_t)out->count_subscribers(out->ctx, kind, call->args[1]));
     if (out->messages != NULL)
         outbox_append_message(out->messages, kind, call->args[1], call->args[2]);

@@ -43,12 +43,6 @@ void tree_encode_counts(const struct tree *t, struct buf *out)
     out->len = (size_t)(at - out->at);
 }
 
-void tree_encode(const struct tree *t, struct buf *out)
-{
-    tree_encode_counts(t, out);
-    buf_put(out, t->root.at, t->root.len);
-}
-
 void tree_close(struct tree *t)
 {
     buf_free(&t->root_copy);

@@ -6,7 +6,7 @@
  *     tree_put(&t, key, value);
  *     tree_seek_rank(&iter, &t, 1000);
  *     tree_next(&iter, &element);
- *     tree_encode(&t, &out);                   produce the new stored form
+ *     tree_encode_counts(&t, &out);            with t.root, the new stored form
  *     tree_close(&t);
  *
  * The stored form contains the root page, which is all of a small tree. The tree's owner stores the
@@ -100,7 +100,7 @@ struct tree {
     const struct tree_pages *pages;
     uint64_t count;            /* Number of elements. */
     uint64_t last_page_number; /* The highest number assigned so far, or 0. */
-    /* The tree has stored a long key. tree_encode() omits this flag, so an owner that needs it
+    /* The tree has stored a long key. The stored form omits this flag, so an owner that needs it
      * stores it and sets it after tree_open(). The tree's own functions do not read it. */
     bool has_long_keys;
     struct bytes root;
@@ -118,19 +118,17 @@ struct tree_element {
     uint64_t external_page;
 };
 
-/* Opens a tree from `stored`, which must be valid output of tree_encode(). Empty bytes
+/* Opens a tree from `stored`, which must be a valid stored form. Empty bytes
  * open a new, empty tree. */
 void tree_open(struct tree *t, struct bytes stored, const struct tree_pages *pages,
                struct mem *mem);
-/* Appends the tree's serialized form (its counts and its root page) to `out`. */
-void tree_encode(const struct tree *t, struct buf *out);
-/* Appends the part of the serialized form that precedes the root page. */
+/* Appends the part of the stored form that precedes the root page, t->root. */
 void tree_encode_counts(const struct tree *t, struct buf *out);
 /* Frees the tree's copy of its root. */
 void tree_close(struct tree *t);
 /* Returns true if the root is the tree's only page. */
 bool tree_is_single_page(const struct tree *t);
-/* Returns true if `stored` is well-formed output of tree_encode(). Only the root page is
+/* Returns true if `stored` is a well-formed stored form. Only the root page is
  * checked. */
 MUST_USE bool tree_is_valid(struct bytes stored);
 

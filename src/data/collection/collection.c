@@ -123,8 +123,7 @@ bool collection_is_valid(struct bytes value)
            tree_is_valid((struct bytes){in.at, cursor_remaining(&in)});
 }
 
-/* Appends the fields that precede the tree. */
-static void encode_record_header(const struct collection *c, struct buf *out)
+void collection_encode_header(const struct collection *c, struct buf *out)
 {
     enum { NUMBERS_MAX = 8 };
     const uint8_t flag = c->tree.has_long_keys ? FORM_FLAG_LONG_KEYS : 0;
@@ -148,18 +147,7 @@ static void encode_record_header(const struct collection *c, struct buf *out)
         at += store_varint(at, (uint64_t)c->ttls.last_expiry_ms);
     }
     out->len = (size_t)(at - out->at);
-}
-
-void collection_encode_header(const struct collection *c, struct buf *out)
-{
-    encode_record_header(c, out);
     tree_encode_counts(&c->tree, out);
-}
-
-void collection_encode(const struct collection *c, struct buf *out)
-{
-    encode_record_header(c, out);
-    tree_encode(&c->tree, out);
 }
 
 void collection_close(struct collection *c)

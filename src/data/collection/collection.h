@@ -39,7 +39,7 @@
  *
  *    collection_open(&c, value, &pages, mem);     an empty value: a new collection
  *    collection_apply(&c, &effect);
- *    collection_encode(&c, &out);  collection_close(&c); */
+ *    collection_encode_header(&c, &out);  collection_close(&c); */
 #pragma once
 
 #include "data/item.h"
@@ -97,9 +97,7 @@ void collection_apply_scored(struct collection *c, const struct effect *e);
 /* Finds the score of a sorted set member. `field` is the member's name as encoded by
  * tree_key_append_field(). Returns false if there is no such member. */
 bool collection_find_score(const struct collection *c, struct bytes field, double *score);
-/* Appends to `out` the value to store under the collection's key. */
-void collection_encode(const struct collection *c, struct buf *out);
-/* Appends the part of that value that precedes the root page of the tree. */
+/* Appends the part of the collection's record that precedes the root page, c->tree.root. */
 void collection_encode_header(const struct collection *c, struct buf *out);
 /* Frees the memory of an open collection. */
 void collection_close(struct collection *c);

@@ -640,10 +640,7 @@ void elements_scan(const struct command_call *call, enum item_type type,
     struct elements e;
     int64_t cursor;
 
-    if (!parse_i64(call->args[2], &cursor) || cursor < 0) {
-        eval_reply_error(call, ERROR_CURSOR);
-        return;
-    }
+    if (!eval_require(call, parse_i64(call->args[2], &cursor) && cursor >= 0, ERROR_CURSOR)) return;
     if (!elements_open(&e, call, call->args[1], type)) return;
     reply_scan_batch(&e, cursor, reply_element, values_per_element);
     elements_close(&e);

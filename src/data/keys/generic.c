@@ -226,10 +226,7 @@ void eval_rename(const struct command_call *call)
     /* Look up the target first, because a later lookup would invalidate the source's
      * value. */
     const bool target_exists = only_new && eval_lookup_key(call, target, &old);
-    if (!eval_lookup_key(call, source, &item)) {
-        eval_reply_error(call, ERROR_NO_SUCH_KEY);
-        return;
-    }
+    if (!eval_require(call, eval_lookup_key(call, source, &item), ERROR_NO_SUCH_KEY)) return;
     if (target_exists) {
         reply_int(call->reply, 0);
         return;

@@ -21,10 +21,7 @@ static bool find_json_scalar(const struct command_call *call, uint32_t at, struc
 {
     struct json_request q;
 
-    if (call->n_args > at + 1) {
-        eval_reply_error_with_command(call, ERROR_ARITY);
-        return false;
-    }
+    if (!eval_require_arity(call, call->n_args <= at + 1)) return false;
     if (!json_request_open(&q, call, call->args[1])) return false;
     q.document.omits_keys = false;
     bool ok = json_request_find(&q, call->args[at]);

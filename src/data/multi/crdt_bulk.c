@@ -217,12 +217,6 @@ static uint64_t cell_work_cost(struct cell_name name, const struct encoded_cell 
            (bytes->value.len + (name.field.len > KEY_MAX ? name.field.len : 0)) / CELL_COST_BYTES;
 }
 
-static void set_cursor(struct buf *cursor, struct bytes position)
-{
-    cursor->len = 0;
-    buf_put(cursor, position.at, position.len);
-}
-
 /* Sets the scan's cursor so that the scan continues at the tree key `key` of the collection `c`.
  * Returns false if the scan cannot pause there. The cursor is part of the key's record and must be
  * short. Long members with equal scores can have any common prefix, so the scan of such a sorted
@@ -236,7 +230,7 @@ static bool try_pause_scan(struct survivor_scan *scan, const struct collection *
             ? !c->has_name_index
             : !tree_key_resume_position(key, buf_bytes(&scan->cursor), &position))
         return false;
-    set_cursor(&scan->cursor, position);
+    buf_set(&scan->cursor, position);
     return true;
 }
 
@@ -474,7 +468,7 @@ void crdt_bulk_continue_pass(struct crdt_collection *b, uint64_t n_cells, int64_
         encode_cell_key(&next, name);
         buf_put_u8(&next, 0); /* This gives the next possible name in sort order. */
         is_paused = tree_key_resume_position(buf_bytes(&next), buf_bytes(cursor), &position);
-        if (is_paused) set_cursor(cursor, position);
+        if (is_paused) buf_set(cursor, position);
     }
     (void)remove_empty_cells(b, &run);
     if (!is_paused) finish_cell_pass(b);

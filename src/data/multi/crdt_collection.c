@@ -124,8 +124,7 @@ static void decode_stored_cell(const struct crdt_collection *b, struct cursor in
 static void read_cell(const struct crdt_collection *b, const struct tree_element *e,
                       struct cell_name name, struct buf *scratch, struct encoded_cell *out)
 {
-    scratch->len = 0;
-    buf_put(scratch, e->key.at, e->key.len);
+    buf_set(scratch, e->key);
     if (e->value.at != NULL)
         buf_put(scratch, e->value.at, e->value.len);
     else

@@ -144,8 +144,7 @@ void json_run_set_stored_key(struct buf *key, struct json_run *run, uint64_t ind
     enum { SHORT_INDEXES = 0xf0, MARK_BIT = 0x80 };
 
     if (index == 0) put_big_endian(&run->start, fingerprint >> 40 | 1, STORED_ID_BYTES);
-    key->len = 0;
-    buf_put(key, run->start.at, run->start.len);
+    buf_set(key, buf_bytes(&run->start));
     if (index >= SHORT_INDEXES) buf_put_u8(key, (uint8_t)(SHORT_INDEXES + bytes_for(index)));
     put_big_endian(key, index, bytes_for(index));
     /* The last byte is neither 0 nor a mark. */
@@ -265,8 +264,7 @@ struct json_run json_run_begin_nested(struct json_gap gap, uint64_t count, uint6
 
 void json_run_set_key(struct buf *key, const struct json_run *run, uint64_t index)
 {
-    key->len = 0;
-    buf_put(key, run->start.at, run->start.len);
+    buf_set(key, buf_bytes(&run->start));
     if (run->step == 0) {
         put_big_endian(key, index, run->index_bytes);
         return;

@@ -69,10 +69,7 @@ void eval_txdump(const struct command_call *call)
 
     if (!eval_parse_int_arg(call, 2, &bytes_max) || !eval_parse_int_arg(call, 3, &elements_max))
         return;
-    if (bytes_max < 0 || elements_max < 0) {
-        eval_reply_error(call, ERROR_NOT_POSITIVE);
-        return;
-    }
+    if (!eval_require(call, bytes_max >= 0 && elements_max >= 0, ERROR_NOT_POSITIVE)) return;
     const bool found = eval_lookup_key(call, call->args[1], &item);
     if (item_is_string(item.type)) {
         fits = eval_string_len(call, &item) <= (uint64_t)bytes_max;

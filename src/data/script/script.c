@@ -251,10 +251,8 @@ void eval_fcall(const struct command_call *call)
 
     script_execution_await_start(call->scripts);
     const bool found = library_set_find_function(&call->scripts->functions, call->args[1], &f);
-    if (!found || !parse_i64(call->args[2], &n)) {
-        eval_reply_error(call, found ? ERROR_FCALL_NUMKEYS : ERROR_NO_FUNCTION);
-        return;
-    }
+    if (!eval_require(call, found, ERROR_NO_FUNCTION)) return;
+    if (!eval_require(call, parse_i64(call->args[2], &n), ERROR_FCALL_NUMKEYS)) return;
     if (!parse_script_keys_and_args(call, &r) || !apply_script_flags(&r, f.flags)) return;
     if (await_memory_early(&r, &f.library->awaits_memory)) return;
     r.execution.fcall_name = call->command->name;

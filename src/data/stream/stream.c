@@ -253,10 +253,7 @@ void eval_xtrim(const struct command_call *call)
     uint32_t at = 2;
 
     if (!parse_trim_options(call, &at, &t)) return;
-    if (at < call->n_args) {
-        eval_reply_error(call, ERROR_SYNTAX);
-        return;
-    }
+    if (!eval_require(call, at == call->n_args, ERROR_SYNTAX)) return;
     if (!check_trim_options(call, &t) || !stream_open(&s, call, call->args[1])) return;
     if (check_trim(&s, &t, 0)) reply_int(call->reply, (int64_t)trim_stream(&s, &t));
     stream_close(&s);
@@ -301,10 +298,7 @@ static bool parse_xadd_args(const struct command_call *call, struct xadd_options
     if (at < call->n_args && !parse_xadd_id(call->args[at], a)) return eval_fail(call, ERROR_X_ID);
     if (!check_trim_options(call, &a->trim)) return false;
     a->fields_at = ++at;
-    if (at >= call->n_args || (call->n_args - at) % 2 != 0) {
-        eval_reply_error_with_command(call, ERROR_ARITY);
-        return false;
-    }
+    if (!eval_require_arity(call, at < call->n_args && (call->n_args - at) % 2 == 0)) return false;
     if (a->id_form == ID_EXPLICIT && stream_id_equal(a->id, STREAM_ID_MIN))
         return eval_fail(call, ERROR_X_ID_ZERO);
     for (; at < call->n_args; at++)

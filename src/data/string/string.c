@@ -335,10 +335,7 @@ void eval_delex(const struct command_call *call)
     struct set_options o = {0};
     struct item old;
 
-    if (call->n_args != 2 && call->n_args != 4) {
-        eval_reply_error_with_command(call, ERROR_ARITY);
-        return;
-    }
+    if (!eval_require_arity(call, call->n_args == 2 || call->n_args == 4)) return;
     /* As in Redis, the condition is parsed only if the key exists. */
     const bool compares = eval_lookup_key(call, call->args[1], &old) && call->n_args == 4;
     if (compares && !item_is_string(old.type))
@@ -573,10 +570,7 @@ void eval_setrange(const struct command_call *call)
     struct item old;
 
     if (!eval_parse_int_arg(call, 2, &offset)) return;
-    if (offset < 0) {
-        eval_reply_error(call, ERROR_OFFSET);
-        return;
-    }
+    if (!eval_require(call, offset >= 0, ERROR_OFFSET)) return;
     eval_lookup_key(call, key, &old);
     if (!eval_require_string(call, &old)) return;
     eval_set_merge_rule(call, MERGE_BITS,
@@ -648,10 +642,7 @@ void eval_incrbyfloat(const struct command_call *call)
         return;
     }
     v += delta;
-    if (!isfinite(v)) {
-        eval_reply_error(call, ERROR_NOT_FINITE);
-        return;
-    }
+    if (!eval_require(call, isfinite(v), ERROR_NOT_FINITE)) return;
 
     char text[NUMBER_TEXT_MAX];
     const struct bytes sum = {(const uint8_t *)text, number_format(text, v)};

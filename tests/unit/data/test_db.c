@@ -302,7 +302,8 @@ static void apply_element(struct test_db *db, const struct effect *e)
     if (entry->value.len == 0) c.id.entry = ++db->last_tree_id;
     page_ctx.id = c.id;
     collection_apply(&c, entry->type, e);
-    collection_encode(&c, &value);
+    collection_encode_header(&c, &value);
+    buf_put(&value, c.tree.root.at, c.tree.root.len);
     /* Removing the last element must be logged as EFFECT_DELETE. Only a stream may be empty. */
     check(c.tree.count > 0 || entry->type == ITEM_STREAM);
     collection_close(&c);

@@ -203,7 +203,8 @@ static void save_and_close_tree(struct fixture *p, struct tree *t)
 {
     struct buf now = buf_new(&p->mem);
 
-    tree_encode(t, &now);
+    tree_encode_counts(t, &now);
+    buf_put(&now, t->root.at, t->root.len);
     tree_close(t);
     buf_free(&p->stored);
     p->stored = now;

@@ -91,10 +91,7 @@ void eval_geoadd(const struct command_call *call)
     struct command_call zadd = *call;
     struct geo_point p;
 
-    if (first == 0) {
-        eval_reply_error(call, ERROR_SYNTAX);
-        return;
-    }
+    if (!eval_require(call, first != 0, ERROR_SYNTAX)) return;
     struct buf scores = eval_scratch_buf(call);
     struct bytes *args = mem_alloc(scores.mem, call->n_args * sizeof *args);
     uint32_t at = first;
@@ -144,10 +141,7 @@ void eval_geodist(const struct command_call *call)
     struct geo_point a, b;
     double unit = 1;
 
-    if (call->n_args > 5) {
-        eval_reply_error(call, ERROR_SYNTAX);
-        return;
-    }
+    if (!eval_require(call, call->n_args <= 5, ERROR_SYNTAX)) return;
     if (call->n_args == 5 && !geo_parse_unit(call, 4, &unit)) return;
     if (!zset_open(&e, call)) return;
     if (geo_find_member(&e, call->args[2], &a) && geo_find_member(&e, call->args[3], &b))

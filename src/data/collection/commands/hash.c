@@ -161,14 +161,9 @@ void eval_hincrbyfloat(const struct command_call *call)
     struct tree_element old;
     long double delta, v = 0;
 
-    if (!number_parse_long_double(call->args[3], &delta)) {
-        eval_reply_error(call, ERROR_NOT_FLOAT);
+    if (!eval_require(call, number_parse_long_double(call->args[3], &delta), ERROR_NOT_FLOAT))
         return;
-    }
-    if (!isfinite(delta)) {
-        eval_reply_error(call, ERROR_FLOAT_INFINITE);
-        return;
-    }
+    if (!eval_require(call, isfinite(delta), ERROR_FLOAT_INFINITE)) return;
     if (!open_hash(&e, call)) return;
     if (elements_find(&e, call->args[2], &old) &&
         !number_parse_long_double(number_text(&old), &v)) {

@@ -468,10 +468,8 @@ void eval_linsert(const struct command_call *call)
     uint64_t n_scanned = 0;
     bool found = false;
 
-    if (!is_after && !bytes_equal_nocase(call->args[2], "before")) {
-        eval_reply_error(call, ERROR_SYNTAX);
+    if (!eval_require(call, is_after || bytes_equal_nocase(call->args[2], "before"), ERROR_SYNTAX))
         return;
-    }
     if (!list_open(&e, call, 1)) return;
     tree_seek_rank(&w, &e.c.tree, 0);
     while (!found && read_next_counted(&w, false, &n_scanned, &element))

@@ -188,10 +188,10 @@ void eval_zrank(const struct command_call *call)
     struct elements e;
     double score;
 
-    if (call->n_args > 4 || (with_score && !bytes_equal_nocase(call->args[3], "withscore"))) {
-        eval_reply_error_with_command(call, call->n_args > 4 ? ERROR_ARITY : ERROR_SYNTAX);
+    if (!eval_require_arity(call, call->n_args <= 4)) return;
+    if (with_score &&
+        !eval_require(call, bytes_equal_nocase(call->args[3], "withscore"), ERROR_SYNTAX))
         return;
-    }
     if (!zset_open(&e, call)) return;
     if (elements_find_score(&e, call->args[2], &score)) {
         struct buf key = eval_scratch_buf(call);

@@ -152,14 +152,8 @@ void json_edits_apply(struct json_edits *edits, struct collection *c)
 
 void json_result_set_add_document(struct result_set *g, struct bytes text, struct json_size size)
 {
-    const struct json_edit edit = {
-        .kind = JSON_EDIT_SET, .tree_key = JSON_ROOT_KEY, .count = 1, .path = BYTES_OF("$")};
-    struct buf field = eval_scratch_buf(g->call);
-
     size.bytes += text.len;
     g->error = text.len > ELEMENT_VALUE_MAX ? ERROR_WRITE_LARGE
                                             : check_size(g->call, BYTES_OF(""), size, 1);
-    json_edit_encode_field(&field, &edit);
-    (void)result_set_add(g, buf_bytes(&field), text);
-    buf_free(&field);
+    (void)result_set_add(g, json_edit_of_root(BYTES_OF(""), text).field, text);
 }

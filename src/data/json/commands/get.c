@@ -67,9 +67,7 @@ static bool parse_get_args(const struct command_call *call, struct get_args *a)
         if (n == 0 && call->args[at].len > 0 && call->args[at].at[0] == '$') a->is_legacy = false;
         at += n > 0 ? n : 1;
     }
-    if (at == call->n_args) return true;
-    eval_reply_error_with_command(call, ERROR_ARITY);
-    return false;
+    return eval_require_arity(call, at == call->n_args);
 }
 
 /* Returns whether `path` was passed to this function before. */

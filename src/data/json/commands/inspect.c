@@ -283,10 +283,7 @@ void eval_json_arrindex(const struct command_call *call)
     struct search s = {.start = 0, .stop = 0};
     struct json_request q;
 
-    if (call->n_args > 6) {
-        eval_reply_error_with_command(call, ERROR_ARITY);
-        return;
-    }
+    if (!eval_require_arity(call, call->n_args <= 6)) return;
     if ((call->n_args > 4 && !eval_parse_int_arg(call, 4, &s.start)) ||
         (call->n_args > 5 && !eval_parse_int_arg(call, 5, &s.stop)) ||
         !json_request_begin(&q, call, 2))

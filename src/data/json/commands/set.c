@@ -142,10 +142,7 @@ void eval_json_mset(const struct command_call *call)
 {
     uint64_t work = 0;
 
-    if (call->n_args % 3 != 1) {
-        eval_reply_error_with_command(call, ERROR_ARITY);
-        return;
-    }
+    if (!eval_require_arity(call, call->n_args % 3 == 1)) return;
     for (uint32_t i = 1; i < call->n_args && call->n_args > 4; i += 3)
         if (set_value(call, call->args + i, ALWAYS, true, &work) == SET_FAILED) return;
     work = 0;
@@ -343,10 +340,7 @@ void eval_json_del(const struct command_call *call)
 {
     struct json_request q;
 
-    if (call->n_args > 3) {
-        eval_reply_error_with_command(call, ERROR_ARITY);
-        return;
-    }
+    if (!eval_require_arity(call, call->n_args <= 3)) return;
     if (!json_request_begin(&q, call, 2)) return;
     if (q.matches.count > 1) json_matches_keep_outermost(&q.matches);
     reply_int(call->reply, (int64_t)q.matches.count);

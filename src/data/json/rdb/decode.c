@@ -88,18 +88,15 @@ static void pass_element(void *ctx, struct bytes key, struct bytes value)
  * written again, so that all encodings of a document give the same edit. */
 static bool pass_as_edit(struct rdb_decoder *r, struct json_value *value, struct json_size size)
 {
-    const struct json_edit edit = {
-        .kind = JSON_EDIT_SET, .tree_key = JSON_ROOT_KEY, .count = 1, .path = BYTES_OF("$")};
-    struct buf field = buf_new(r->mem), text = buf_new(r->mem);
+    const struct bytes field = json_edit_of_root(BYTES_OF(""), BYTES_OF("")).field;
+    struct buf text = buf_new(r->mem);
     struct json_writer w = {.out = &text, .max_bytes = ELEMENT_VALUE_MAX};
 
-    json_edit_encode_field(&field, &edit);
     json_write_node(&w, &value->source, &value->root);
     const bool ok = w.is_full ? rdb_fail_unsupported(r, "a JSON document is too large for one "
                                                         "command, or for the available memory")
-                              : r->sink->on_whole_value(r, buf_bytes(&field), buf_bytes(&text),
-                                                        size.n_elements, size.bytes);
-    buf_free(&field);
+                              : r->sink->on_whole_value(r, field, buf_bytes(&text), size.n_elements,
+                                                        size.bytes);
     buf_free(&text);
     return ok;
 }

@@ -79,11 +79,6 @@ static bool write_text(const struct tree *tree, json_load_fn *load_value, void *
 
 /* ---- DUMP and RESTORE ---- */
 
-static void load_element_value(void *elements, const struct tree_element *element, struct buf *out)
-{
-    elements_read_value(elements, element, out);
-}
-
 /* Writes the merge script's result for the siblings of a whole document into `w`. Returns false if
  * there is no such result. */
 static bool write_merged_text(const struct elements *e, struct json_writer *w)
@@ -110,7 +105,7 @@ bool json_rdb_dump(struct elements *e, uint64_t max_bytes, struct buf *out,
     struct json_writer w = {.out = out, .max_bytes = max_bytes};
 
     if (write_merged_text(e, &w) ? w.is_full
-                                 : !write_text(&e->c.tree, load_element_value, e, max_bytes, out))
+                                 : !write_text(&e->c.tree, elements_load_value, e, max_bytes, out))
         return false;
     wrap_text(out);
     *footer_kind = KIND_MODULE;
@@ -125,7 +120,7 @@ bool json_rdb_has_element(struct elements *e, uint64_t rank, struct bytes field,
     (void)rank;
     e->field.len = 0;
     if (field.at[0] == PART_JSON_EDIT) {
-        exists = write_text(&e->c.tree, load_element_value, e, value.len, &e->field);
+        exists = write_text(&e->c.tree, elements_load_value, e, value.len, &e->field);
     } else {
         exists = tree_find(&e->c.tree, field, &element) && element.value.len == value.len;
         if (exists) elements_read_value(e, &element, &e->field);

@@ -7,7 +7,7 @@
 #include "admin/sentinel_events.h"
 #include "base/hash.h"
 #include "base/text.h"
-#include "peer/clock_sync.h"
+#include "meta/record.h"
 #include "replication/raft/raft.h"
 #include "route/outage.h"
 #include "shard/shard.h"
@@ -33,7 +33,7 @@ void admin_parse_address(struct bytes text, struct host_port *out)
     if (host.len >= 2 && host.at[0] == '[' && host.at[host.len - 1] == ']')
         host = (struct bytes){host.at + 1, host.len - 2};
     if (!parse_i64(port, &out->port)) out->port = 0;
-    snprintf(out->host, sizeof out->host, "%.*s", (int)host.len, (const char *)host.at);
+    snprintf(out->host, sizeof out->host, "%.*s", BYTES_ARGS(host));
 }
 
 void admin_format_node_id(const struct server *s, struct server_id id, char out[ADMIN_NODE_ID_MAX])
@@ -56,10 +56,8 @@ bool admin_is_server_up(const struct server *s, struct server_id id)
 void admin_client_address(const struct server *s, struct server_id id, struct host_port *out)
 {
     const struct meta_server *server = meta_server(&s->meta, id);
-    const struct meta_text *text = server == NULL ? NULL : &server->client_address;
 
-    admin_parse_address((struct bytes){text == NULL ? NULL : (const uint8_t *)text->at,
-                                       text == NULL ? 0 : text->len},
+    admin_parse_address(server == NULL ? BYTES_OF("") : meta_text_bytes(&server->client_address),
                         out);
 }
 
@@ -85,22 +83,10 @@ struct server_id admin_reported_master(const struct server *s, const struct meta
     return leader.v != 0 || shard->n_voters == 0 ? leader : shard->voters[0];
 }
 
-uint32_t admin_list_members(const struct meta_shard *shard,
-                            struct server_id out[2 * META_REPLICAS_MAX])
-{
-    uint32_t n = 0;
-
-    for (uint32_t i = 0; i < shard->n_voters; i++)
-        out[n++] = shard->voters[i];
-    for (uint32_t i = 0; i < shard->n_learners; i++)
-        out[n++] = shard->learners[i];
-    return n;
-}
-
 uint32_t admin_list_reachable_members(const struct server *s, const struct meta_shard *shard,
                                       struct server_id out[2 * META_REPLICAS_MAX])
 {
-    const uint32_t n = admin_list_members(shard, out);
+    const uint32_t n = meta_shard_list_members(shard, out);
     uint32_t up = 0;
 
     for (uint32_t i = 0; i < n; i++)

@@ -79,10 +79,6 @@ void admin_client_address(const struct server *s, struct server_id id, struct ho
  * has no quorum (steer.c), the result is a voter that this server cannot reach, because
  * the majority must be among those voters. */
 struct server_id admin_reported_master(const struct server *s, const struct meta_shard *shard);
-/* Writes the shard's voters and then its learners to `out`, as the cluster metadata
- * assigns them. Returns their number. */
-uint32_t admin_list_members(const struct meta_shard *shard,
-                            struct server_id out[2 * META_REPLICAS_MAX]);
 /* Writes the shard's reachable voters and learners to `out`, and returns their number. */
 uint32_t admin_list_reachable_members(const struct server *s, const struct meta_shard *shard,
                                       struct server_id out[2 * META_REPLICAS_MAX]);

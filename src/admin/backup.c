@@ -30,6 +30,9 @@
 #include "shard/replica/relog.h"
 #include "shard/reshard/reshard.h"
 
+#define BACKUP_ABORTED                                                                             \
+    "ERR backup aborted: the client was idle for 60 seconds or read less than 1 MB per second; "   \
+    "start the backup again"
 #define NO_SUCH_SHARD "ERR no such shard; SHARD LIST shows the shard numbers"
 
 enum {
@@ -92,11 +95,9 @@ void backups_free(struct server *s)
 struct backup *backup_new(struct server *s, struct client_ctx *c)
 {
     if (s->n_backups >= BACKUPS_MAX) {
-        char text[96];
-        snprintf(text, sizeof text,
-                 "FULL too many backups: at most %d at a time on one server; try again later",
-                 BACKUPS_MAX);
-        client_reply_error(s, c, text);
+        client_reply_errorf(
+            s, c, "FULL too many backups: at most %d at a time on one server; try again later",
+            BACKUPS_MAX);
         return NULL;
     }
     struct backup *b = mem_alloc_zeroed(s->mem, sizeof *b);
@@ -281,15 +282,6 @@ static bool backup_begin_step(struct server *s, struct task *t)
     return is_replica_complete(s, begin) && open_export_if_checkpointed(s, begin);
 }
 
-static void on_backup_begin_timeout(struct server *s, struct task *t)
-{
-    struct reply r = {&t->reply->bytes, t->resp};
-
-    (void)s;
-    reply_error(&r, "NOQUORUM backup timed out: the shard's log was not committed and "
-                    "checkpointed within 60 seconds; check this server's log and try again");
-}
-
 static void finish_backup_begin(struct server *s, struct task *t)
 {
     struct client_ctx *c = t->reply->client_ctx;
@@ -304,7 +296,6 @@ static void reply_moved_to_leader(struct server *s, struct client_ctx *c,
 {
     const struct server_id leader = admin_known_leader(s, shard->group);
     const struct meta_server *server = meta_server(&s->meta, leader);
-    char text[META_ADDRESS_MAX + 32];
 
     /* The presumed leader may be outdated, so correct it for the client's next attempt. */
     request_discover_leader(s, shard->group);
@@ -312,8 +303,7 @@ static void reply_moved_to_leader(struct server *s, struct client_ctx *c,
         client_reply_error_code(s, c, ERROR_NOLEADER);
         return;
     }
-    snprintf(text, sizeof text, "MOVED %u %s", shard->slot_first, server->client_address.at);
-    client_reply_error(s, c, text);
+    client_reply_errorf(s, c, "MOVED %u %s", shard->slot_first, server->client_address.at);
 }
 
 struct group_id backup_parse_shard_id(struct bytes number)
@@ -328,19 +318,20 @@ struct group_id backup_parse_shard_id(struct bytes number)
  * operator accepts a loss in its log. */
 static bool check_log_is_intact(struct server *s, struct client_ctx *c, struct group_id group)
 {
-    const struct shard *replica = group_state_replica(server_group_state_find(s, group));
-    char text[160];
+    const struct shard *replica = server_find_replica(s, group);
 
     if (replica == NULL || !shard_awaits_loss_acceptance(replica)) return true;
-    snprintf(text, sizeof text,
-             "CORRUPT the log of shard %u may have lost acknowledged writes; sennit status shows "
-             "how to continue",
-             group.v);
-    client_reply_error(s, c, text);
+    client_reply_errorf(
+        s, c,
+        "CORRUPT the log of shard %u may have lost acknowledged writes; sennit status shows "
+        "how to continue",
+        group.v);
     return false;
 }
 
-bool backup_check_leads_shard(struct server *s, struct client_ctx *c, struct group_id group)
+/* Returns whether the shard exists and this server leads it. If not, also replies to the
+ * client with an error or a redirect. */
+static bool backup_check_leads_shard(struct server *s, struct client_ctx *c, struct group_id group)
 {
     if (group.v == META_GROUP || !is_serving_shard(s, group)) {
         client_reply_error(s, c, NO_SUCH_SHARD);
@@ -349,13 +340,6 @@ bool backup_check_leads_shard(struct server *s, struct client_ctx *c, struct gro
     if (group_state_is_leader(server_group_state_find(s, group))) return true;
     if (check_log_is_intact(s, c, group)) reply_moved_to_leader(s, c, meta_shard(&s->meta, group));
     return false;
-}
-
-static void reply_timed_out(struct server *s, struct client_ctx *c)
-{
-    client_reply_error(s, c,
-                       "ERR backup aborted: the client was idle for 60 seconds or read "
-                       "less than 1 MB per second; start the backup again");
 }
 
 void backup_begin_command(struct server *s, struct client_ctx *c, struct bytes number)
@@ -380,15 +364,17 @@ void backup_begin_command(struct server *s, struct client_ctx *c, struct bytes n
         /* This client's backup of several shards was aborted. Do not fall back to a new
          * checkpoint of this shard, which would not be consistent with the shards that
          * the client has already read. */
-        reply_timed_out(s, c);
+        client_reply_error(s, c, BACKUP_ABORTED);
         return;
     }
     backup_end(s, c);
     if (!backup_check_leads_shard(s, c, group) || backup_new(s, c) == NULL) return;
-    static const struct task_kind kind = {.size = sizeof(struct backup_begin_task),
-                                          .step = backup_begin_step,
-                                          .on_timeout = on_backup_begin_timeout,
-                                          .cleanup = finish_backup_begin};
+    static const struct task_kind kind = {
+        .size = sizeof(struct backup_begin_task),
+        .step = backup_begin_step,
+        .timeout_error = "NOQUORUM backup timed out: the shard's log was not committed and "
+                         "checkpointed within 60 seconds; check this server's log and try again",
+        .cleanup = finish_backup_begin};
     struct backup_begin_task *begin = task_new(s, c, &kind);
     const struct raft_info info = shard_raft_status(server_group_state_find(s, group)->shard);
 
@@ -432,7 +418,7 @@ void backup_next_command(struct server *s, struct client_ctx *c)
         return;
     }
     if (b->is_aborted) {
-        reply_timed_out(s, c);
+        client_reply_error(s, c, BACKUP_ABORTED);
         return;
     }
     if (!mem_has_space(s->mem, 2 * CHUNK_BYTES)) {

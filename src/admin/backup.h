@@ -63,9 +63,6 @@ struct group_id backup_parse_shard_id(struct bytes number);
 /* Fills `out` and returns true if the shard exists and serves clients. */
 bool backup_describe_shard(const struct server *s, struct group_id group,
                            struct backup_shard_export *out);
-/* Returns whether the shard exists and this server leads it. If not, also replies to the
- * client with an error or a redirect. */
-bool backup_check_leads_shard(struct server *s, struct client_ctx *c, struct group_id group);
 
 /* ---- backup_hold.c ---- */
 /* Executes BACKUP HOLD. `args` are the shard numbers. */

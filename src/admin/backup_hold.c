@@ -7,8 +7,6 @@
  * two event loop iterations after FIX. Other commands are not delayed. */
 #include "shard/replica/backup_hold.h"
 
-#include <stdio.h>
-
 #include "admin/backup.h"
 #include "route/request/task.h"
 
@@ -22,15 +20,10 @@ struct backup_fix_task {
     uint32_t n_leader_checks;
 };
 
-static struct shard *held_shard_replica(const struct server *s, const struct backup_shard_export *p)
-{
-    return group_state_replica(server_group_state_find(s, p->group));
-}
-
 static enum backup_hold_state get_shard_hold_state(const struct server *s, const struct backup *b,
                                                    uint32_t i)
 {
-    const struct shard *shard = held_shard_replica(s, &b->held_shards[i]);
+    const struct shard *shard = server_find_replica(s, b->held_shards[i].group);
 
     return shard == NULL ? HOLD_NONE : shard_backup_hold_state(shard, b->client_ctx->id);
 }
@@ -40,7 +33,7 @@ void backup_release_hold(struct server *s, struct backup *b)
     for (uint32_t i = 0; i < b->n_held_shards; i++) {
         struct backup_shard_export *p = &b->held_shards[i];
         if (get_shard_hold_state(s, b, i) != HOLD_NONE)
-            shard_backup_release(held_shard_replica(s, p), b->client_ctx->id);
+            shard_backup_release(server_find_replica(s, p->group), b->client_ctx->id);
         if (p->reader != NULL) store_export_close(p->reader);
         p->reader = NULL;
     }
@@ -122,7 +115,7 @@ static void open_held_exports(struct server *s, struct backup *b, struct reply *
 {
     for (uint32_t i = 0; i < b->n_held_shards; i++) {
         struct backup_shard_export *p = &b->held_shards[i];
-        p->reader = shard_backup_take_export(held_shard_replica(s, p), b->client_ctx->id);
+        p->reader = shard_backup_take_export(server_find_replica(s, p->group), b->client_ctx->id);
         if (p->reader != NULL) continue;
         backup_reply_export_failed(s, p->group, r);
         backup_release_hold(s, b);
@@ -155,15 +148,6 @@ static bool backup_fix_step(struct server *s, struct task *t)
     return true;
 }
 
-static void on_backup_fix_timeout(struct server *s, struct task *t)
-{
-    struct reply r = {&t->reply->bytes, t->resp};
-
-    (void)s;
-    reply_error(&r, "NOQUORUM backup timed out: the checkpoints were not written within "
-                    "60 seconds; check this server's log and try again");
-}
-
 static void finish_backup_fix(struct server *s, struct task *t)
 {
     const struct client_ctx *c = t->reply->client_ctx;
@@ -174,10 +158,12 @@ static void finish_backup_fix(struct server *s, struct task *t)
 
 void backup_fix_command(struct server *s, struct client_ctx *c)
 {
-    static const struct task_kind kind = {.size = sizeof(struct backup_fix_task),
-                                          .step = backup_fix_step,
-                                          .on_timeout = on_backup_fix_timeout,
-                                          .cleanup = finish_backup_fix};
+    static const struct task_kind kind = {
+        .size = sizeof(struct backup_fix_task),
+        .step = backup_fix_step,
+        .timeout_error = "NOQUORUM backup timed out: the checkpoints were not written within "
+                         "60 seconds; check this server's log and try again",
+        .cleanup = finish_backup_fix};
     struct backup *b = c->backup;
     bool is_held = b != NULL && b->hold_deadline.ns != 0 && b->n_held_shards > 0;
 
@@ -192,7 +178,7 @@ void backup_fix_command(struct server *s, struct client_ctx *c)
     for (uint32_t i = 0; is_held && i < b->n_held_shards; i++) {
         is_held = get_shard_hold_state(s, b, i) == HOLD_DRAINED;
         if (!is_held) break;
-        shard_backup_set_index(held_shard_replica(s, &b->held_shards[i]), c->id);
+        shard_backup_set_index(server_find_replica(s, b->held_shards[i].group), c->id);
         group_state_mark_dirty(s, server_group_state_find(s, b->held_shards[i].group));
     }
     if (!is_held) {

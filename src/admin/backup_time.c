@@ -29,10 +29,8 @@ static void save_backup_time(struct server *s)
 
     if (t->job.id != 0 || t->job_ms == t->ms) return;
     t->job_ms = t->ms;
-    t->job = (struct kv_job){
-        .run = run_backup_time_job, .writes = true, .ops = s->config.kv.ops, .id = ++s->next_job};
-    server_add_action(s, SERVER_JOB)->job = &t->job;
-    s->n_jobs++;
+    t->job = (struct kv_job){.run = run_backup_time_job, .writes = true, .ops = s->config.kv.ops};
+    server_submit_job(s, &t->job);
 }
 
 void backup_time_record_success(struct server *s)

@@ -27,7 +27,7 @@
 static uint32_t list_range_servers(const struct slot_map_range *p,
                                    struct server_id out[2 * META_REPLICAS_MAX])
 {
-    if (p->shard != NULL) return admin_list_members(p->shard, out);
+    if (p->shard != NULL) return meta_shard_list_members(p->shard, out);
     out[0] = p->master;
     return 1;
 }
@@ -259,20 +259,15 @@ static void reply_shards_node(const struct slot_map *map, const struct slot_map_
     address_as_node(s, id, map->port, &at);
     admin_format_node_id(s, id, text);
     reply_map(r, 7);
-    reply_bulk_str(r, "id");
-    reply_bulk_str(r, text);
-    reply_bulk_str(r, "port");
-    reply_int(r, at.port);
-    reply_bulk_str(r, "ip");
-    reply_bulk_str(r, at.host);
-    reply_bulk_str(r, "endpoint");
-    reply_bulk_str(r, at.host);
-    reply_bulk_str(r, "role");
-    reply_bulk_str(r, id.v == range->master.v ? "master" : "replica");
-    reply_bulk_str(r, "replication-offset");
-    reply_int(r, shard == NULL ? 0 : (int64_t)replication_offset(s, shard, id));
-    reply_bulk_str(r, "health");
-    reply_bulk_str(r, steer_should_recommend_server(s, map->has_no_quorum, id) ? "online" : "fail");
+    reply_map_field_str(r, "id", text);
+    reply_map_field_int(r, "port", at.port);
+    reply_map_field_str(r, "ip", at.host);
+    reply_map_field_str(r, "endpoint", at.host);
+    reply_map_field_str(r, "role", id.v == range->master.v ? "master" : "replica");
+    reply_map_field_int(r, "replication-offset",
+                        shard == NULL ? 0 : (int64_t)replication_offset(s, shard, id));
+    reply_map_field_str(
+        r, "health", steer_should_recommend_server(s, map->has_no_quorum, id) ? "online" : "fail");
 }
 
 void admin_cluster_shards(const struct slot_map *map, struct reply *r)
@@ -300,12 +295,11 @@ void admin_cluster_myid(const struct slot_map *map, struct reply *r)
     admin_reply_node_id(map->s, r);
 }
 
-/* Builds the client's slot map, and starts looking for the leader that the map depends on. */
-static void prepare_slot_map(struct server *s, struct slot_map *map)
+/* Starts looking for the leader that the slot map depends on. */
+static void discover_default_leader(struct server *s)
 {
     const struct meta_shard *shard = admin_default_shard(s, 0);
 
-    slot_map_init(map, s, s->admin->current_client);
     if (shard != NULL) request_discover_leader(s, shard->group);
 }
 
@@ -313,14 +307,13 @@ void admin_with_slot_map(struct server *s, slot_map_reply_fn *reply, struct repl
 {
     struct slot_map map;
 
-    prepare_slot_map(s, &map);
+    slot_map_init(&map, s, s->admin->current_client);
+    discover_default_leader(s);
     reply(&map, r);
 }
 
 void admin_cluster_keyslot(struct server *s, struct bytes key, struct reply *r)
 {
-    struct slot_map map;
-
-    prepare_slot_map(s, &map);
+    discover_default_leader(s);
     reply_int(r, key_slot(key));
 }

@@ -67,8 +67,7 @@ static bool format_setting_value(const struct server *s, const struct setting *s
     } else if (get_numeric_setting(s, setting, &v)) {
         setting_format(setting, v, out);
     } else {
-        return s->config.config_get != NULL &&
-               s->config.config_get(s->config.host_ctx, setting->name, out, VALUE_TEXT_MAX);
+        return server_read_host_text(s, setting->name, out, VALUE_TEXT_MAX);
     }
     return true;
 }
@@ -78,8 +77,8 @@ static bool format_setting_value(const struct server *s, const struct setting *s
 static bool format_value_for_name(const struct server *s, const struct setting *setting,
                                   struct bytes name, char out[VALUE_TEXT_MAX])
 {
-    return (bytes_equal_nocase(name, "dir") && s->config.config_get != NULL &&
-            s->config.config_get(s->config.host_ctx, "data_directory", out, VALUE_TEXT_MAX)) ||
+    return (bytes_equal_nocase(name, "dir") &&
+            server_read_host_text(s, "data_directory", out, VALUE_TEXT_MAX)) ||
            format_setting_value(s, setting, out);
 }
 
@@ -251,7 +250,7 @@ static void apply_setting(struct server *s, const struct setting *setting, struc
             set_numeric_setting(s, setting, v);
         setting_format_with_unit(setting, v, text);
     } else if (setting->reloads != RELOAD_NONE && is_savable_value(setting, value)) {
-        snprintf(text, sizeof text, "%.*s", (int)value.len, (const char *)value.at);
+        snprintf(text, sizeof text, "%.*s", BYTES_ARGS(value));
     } else {
         return;
     }

@@ -6,7 +6,6 @@
 #include "controller/reshard/control.h"
 #include "meta/record.h"
 #include "route/request/authorize.h"
-#include "route/request/task.h"
 
 struct keyspace_usage {
     /* The sums over the shards. A limit of 0 means unlimited. */

@@ -269,12 +269,13 @@ static bool put_human_bytes(struct buf *out, uint64_t bytes)
     return true;
 }
 
-bool info_append_host_value(const struct server *s, struct buf *out, const char *name)
+/* Appends a value that only the host knows, such as the CPU time. Returns false if the
+ * host does not supply the value. */
+static bool info_append_host_value(const struct server *s, struct buf *out, const char *name)
 {
     char v[4096];
 
-    return s->config.config_get != NULL &&
-           s->config.config_get(s->config.host_ctx, name, v, sizeof v) && put_text(out, v);
+    return server_read_host_text(s, name, v, sizeof v) && put_text(out, v);
 }
 
 static bool has_save_failed(const struct server *s)
@@ -282,21 +283,19 @@ static bool has_save_failed(const struct server *s)
     char error[8];
 
     return s->store_priority_until.ns != 0 ||
-           (s->config.config_get != NULL &&
-            s->config.config_get(s->config.host_ctx, "rdb_last_bgsave_error", error, sizeof error));
+           server_read_host_text(s, "rdb_last_bgsave_error", error, sizeof error);
 }
 
 /* Appends why the last save has failed. The reason can name a key. */
 static bool put_save_error(const struct info_values *i, struct buf *out)
 {
-    struct buf error = buf_new(i->s->mem);
-    const bool has_failed = info_append_host_value(i->s, &error, "rdb_last_bgsave_error");
-    const struct bytes shown = private_names_for((struct private_names){buf_bytes(&error)},
-                                                 i->viewer);
+    char error[4096];
 
+    if (!server_read_host_text(i->s, "rdb_last_bgsave_error", error, sizeof error)) return false;
+    const struct bytes shown = private_names_for((struct private_names){bytes_of_str(error)},
+                                                 i->viewer);
     buf_put(out, shown.at, shown.len);
-    buf_free(&error);
-    return has_failed;
+    return true;
 }
 
 static bool put_fingerprint(const struct server *s, struct bytes secret, struct buf *out)
@@ -308,13 +307,12 @@ static bool put_fingerprint(const struct server *s, struct bytes secret, struct 
 
 static bool put_fragmentation_ratio(const struct info_values *i, struct buf *out)
 {
-    const size_t start = out->len;
+    char text[32];
     int64_t rss;
 
-    if (!info_append_host_value(i->s, out, "used_memory_rss")) return false;
-    const bool known = parse_i64((struct bytes){out->at + start, out->len - start}, &rss);
-    out->len = start;
-    return known && put_decimal(out, 2, (double)rss / (double)i->used_bytes);
+    return server_read_host_text(i->s, "used_memory_rss", text, sizeof text) &&
+           parse_i64(bytes_of_str(text), &rss) &&
+           put_decimal(out, 2, (double)rss / (double)i->used_bytes);
 }
 
 /* Returns whether INFO reports the clock offsets, which are unknown until the servers have compared
@@ -342,17 +340,12 @@ static void put_slaves(const struct info_values *i, struct buf *out)
 
 static void put_io_threads(const struct server *s, struct buf *out)
 {
-    for (uint32_t i = 0;; i++) {
-        const size_t start = out->len;
-        char name[32];
+    char name[32], value[4096];
 
+    for (uint32_t i = 0;; i++) {
         snprintf(name, sizeof name, "io_thread_%u", i);
-        buf_putf(out, "%s:", name);
-        if (!info_append_host_value(s, out, name)) {
-            out->len = start;
-            return;
-        }
-        buf_putf(out, "\r\n");
+        if (!server_read_host_text(s, name, value, sizeof value)) return;
+        buf_putf(out, "%s:%s\r\n", name, value);
     }
 }
 

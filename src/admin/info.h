@@ -25,6 +25,3 @@ void info_write_json(struct server *s, struct buf *out);
 void info_export_metrics(struct server *s, const struct shard_totals *totals, struct prometheus *p);
 /* Makes the counters of the INFO command start from 0 again, for CONFIG RESETSTAT. */
 void info_reset_counters(struct server *s);
-/* Appends a value that only the host knows, such as the CPU time. Returns false if the
- * host does not supply the value. */
-bool info_append_host_value(const struct server *s, struct buf *out, const char *name);

@@ -86,8 +86,7 @@ static void reply_command_histogram(struct reply *r, const struct call_stats *c)
         n++;
     }
     reply_map(r, 2);
-    reply_bulk_str(r, "calls");
-    reply_int(r, (int64_t)c->calls);
+    reply_map_field_int(r, "calls", (int64_t)c->calls);
     reply_bulk_str(r, "histogram_usec");
     reply_map(r, n);
     buf_put(r->out, text.at, text.len);

@@ -31,9 +31,3 @@ struct bytes status_http_address(const struct server *s, struct server_id id)
     if (id.v == s->identity.server.v) return s->config.advertise_http;
     return status_server_profile(s, id).http;
 }
-
-bool status_read_host_text(const struct server *s, const char *name, char *out, size_t out_bytes)
-{
-    return s->config.config_get != NULL &&
-           s->config.config_get(s->config.host_ctx, name, out, out_bytes);
-}

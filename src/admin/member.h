@@ -31,6 +31,3 @@ struct status_member *status_get_member(struct server *s, struct server_id id);
 struct status_profile status_server_profile(const struct server *s, struct server_id id);
 /* Returns the HTTP address that server `id` last announced, or an empty text. */
 struct bytes status_http_address(const struct server *s, struct server_id id);
-/* Reads a setting or another text that only the host knows. Returns false if there is no
- * such text. */
-bool status_read_host_text(const struct server *s, const char *name, char *out, size_t out_bytes);

@@ -14,7 +14,6 @@
 #include <string.h>
 
 #include "admin/admin.h"
-#include "base/hash.h"
 
 static bool is_sennit_tool(const struct client_ctx *c)
 {
@@ -109,8 +108,7 @@ void presentation_reply_modules(struct reply *r)
     reply_array(r, 1);
     reply_map(r, 4);
     reply_map_field_str(r, "name", JSON_MODULE_NAME);
-    reply_bulk_str(r, "ver");
-    reply_int(r, JSON_MODULE_VERSION);
+    reply_map_field_int(r, "ver", JSON_MODULE_VERSION);
     reply_map_field_str(r, "path", "");
     reply_bulk_str(r, "args");
     reply_array(r, 0);

@@ -9,23 +9,20 @@
 #include <string.h>
 
 #include "admin/admin.h"
+#include "meta/option.h"
 #include "replication/raft/raft.h"
 #include "route/stats/report.h"
 #include "shard/shard.h"
 
-/* ---- helpers for both commands ---- */
+#define NO_REPLICA "replica not created yet"
 
-static void reply_pair_bytes(struct reply *r, const char *name, struct bytes v)
-{
-    reply_bulk_str(r, name);
-    reply_bulk(r, v);
-}
+/* ---- helpers for both commands ---- */
 
 /* Writes the "problem" field, and again as "trouble" for existing programs. */
 static void reply_problem(struct reply *r, struct bytes problem)
 {
-    reply_pair_bytes(r, "trouble", problem);
-    reply_pair_bytes(r, "problem", problem);
+    reply_map_field_bytes(r, "trouble", problem);
+    reply_map_field_bytes(r, "problem", problem);
 }
 
 static const char *server_name_or_empty(const struct server *s, struct server_id id)
@@ -59,8 +56,7 @@ struct replica_servers {
 
 static void add_replica_server(struct replica_servers *h, struct server_id id)
 {
-    for (uint32_t i = 0; i < h->n; i++)
-        if (h->ids[i].v == id.v) return;
+    if (server_ids_contain(h->ids, h->n, id)) return;
     if (h->n < sizeof h->ids / sizeof *h->ids) h->ids[h->n++] = id;
 }
 
@@ -81,20 +77,6 @@ static void list_replica_servers(const struct server *s, const struct gather *g,
         add_replica_server(out, g->parts[i].server);
 }
 
-static uint32_t write_rows_of_each_shard(struct server *s, const struct gather *g, struct reply *r,
-                                         uint32_t (*rows)(struct server *s, const struct gather *g,
-                                                          const struct meta_shard *shard,
-                                                          struct reply *r))
-{
-    uint32_t n = 0;
-
-    for (uint32_t i = 0; i < s->meta.n_shards; i++) {
-        const struct meta_shard *shard = s->meta.shards[i];
-        if (g->keyspace == REPORT_ALL || shard->keyspace == g->keyspace) n += rows(s, g, shard, r);
-    }
-    return n;
-}
-
 /* Replies with one array that holds the rows which the `rows` callback writes for each
  * shard. The rows are buffered, because the RESP array header needs their number. */
 static void reply_with_shard_rows(struct server *s, const struct gather *g, struct reply *r,
@@ -102,9 +84,12 @@ static void reply_with_shard_rows(struct server *s, const struct gather *g, stru
                                                    const struct meta_shard *shard, struct reply *r))
 {
     struct buf text = buf_new(s->mem);
-    struct reply found = {&text, r->version};
+    uint32_t n = 0;
 
-    reply_array(r, write_rows_of_each_shard(s, g, &found, rows));
+    for (uint32_t i = 0; i < s->meta.n_shards; i++)
+        if (g->keyspace == REPORT_ALL || s->meta.shards[i]->keyspace == g->keyspace)
+            n += rows(s, g, s->meta.shards[i], &(struct reply){&text, r->version});
+    reply_array(r, n);
     buf_put(r->out, text.at, text.len);
     buf_free(&text);
 }
@@ -263,26 +248,17 @@ static bool get_follower_progress(const struct shard_summary *a, struct server_i
     return a->raft != NULL && raft_find_peer_status(a->raft, id, out);
 }
 
-static const char *role_text(enum report_role role)
-{
-    switch (role) {
-    case REPORT_LEADER: return "leader";
-    case REPORT_FOLLOWER: return "follower";
-    case REPORT_LEARNER: return "learner";
-    case REPORT_CANDIDATE: return "candidate";
-    case REPORT_SITE: return "site";
-    case REPORT_ACCEPTOR: return "acceptor";
-    case REPORT_ROLE_END: break;
-    }
-    return "unknown";
-}
+static const char *const role_names[REPORT_ROLE_END] = {
+    [REPORT_LEADER] = "leader",   [REPORT_FOLLOWER] = "follower",
+    [REPORT_LEARNER] = "learner", [REPORT_CANDIDATE] = "candidate",
+    [REPORT_SITE] = "site",       [REPORT_ACCEPTOR] = "acceptor"};
 
 static void fill_row_from_report(const struct shard_summary *a, const struct report_row *row,
                                  struct replica_row *out)
 {
     struct raft_peer_status p;
 
-    out->role = role_text(row->role);
+    out->role = role_names[row->role];
     out->leader = row->leader;
     out->term = row->term;
     out->applied = (int64_t)row->applied.v;
@@ -320,7 +296,7 @@ static void fill_row_without_report(const struct shard_summary *a, struct replic
                                 .commit = -1,
                                 .lag = -1,
                                 .keys = -1};
-    out->problem = bytes_of_str(missing_row_reason(part, "replica not created yet"));
+    out->problem = bytes_of_str(missing_row_reason(part, NO_REPLICA));
     if (!get_follower_progress(a, out->server, &p)) return;
     const uint64_t commit = a->info.commit.v, last = a->info.last.v;
     if (replied) out->role = p.learner ? "learner" : "follower";
@@ -420,7 +396,8 @@ static void reply_multi_replica_row(const struct server *s, const struct gather 
     reply_map_field_int(r, "applied", has_report ? (int64_t)row->applied.v : -1);
     reply_map_field_int(r, "lag", lag > 0 ? lag : has_report ? 0 : -1);
     reply_map_field_int(r, "keys", has_report ? (int64_t)row->keys : -1);
-    reply_map_field_str(r, "durability", policy_durability_name(keyspace->policy.durability));
+    reply_map_field_str(r, "durability",
+                        policy_option_keyword(&keyspace->policy, OPTION_DURABILITY));
     reply_map_field_int(r, "settled", shard->settled);
     reply_send_backlogs(s, site, r);
     reply_map_field_int(r, "to-forget", has_report ? (int64_t)site.n_tombstones : -1);
@@ -428,9 +405,8 @@ static void reply_multi_replica_row(const struct server *s, const struct gather 
     reply_map_field_str(r, "waits-for", server_name_or_empty(s, site.waits_for));
     reply_map_field_int(r, "conflicts", has_report ? (int64_t)site.conflicts : -1);
     reply_map_field_int(r, "conflicts-minute", has_report ? (int64_t)site.recent_conflicts : -1);
-    reply_problem(r, has_report
-                         ? row->problem
-                         : bytes_of_str(missing_row_reason(part, "replica not created yet")));
+    reply_problem(r,
+                  has_report ? row->problem : bytes_of_str(missing_row_reason(part, NO_REPLICA)));
     /* These fields repeat "to-forget" and "to-forget-ms" under their documented names.
      * The old names remain for existing programs. */
     reply_map_field_int(r, "tombstones", has_report ? (int64_t)site.n_tombstones : -1);
@@ -462,7 +438,7 @@ static void reply_paxos_replica_row(const struct server *s, const struct gather 
     const struct report_row *row = gather_find_row(part, shard->group);
     struct report_acceptor a = {.reachable = cursor_of(BYTES_OF(""))};
     const bool has_report = row != NULL && report_decode_acceptor(row->mode_stats, &a);
-    const struct named_counter {
+    const struct {
         const char *name;
         uint64_t v;
     } counters[] = {
@@ -477,33 +453,26 @@ static void reply_paxos_replica_row(const struct server *s, const struct gather 
         {"reads", a.reads},
         {"reads-again", a.read_retries},
         {"waiting", a.n_waiting},
-    };
-    const struct named_counter standard_names[] = {
-        /* These fields repeat "buckets", "duels", "duels-minute" and "reads-again" under
-         * their documented names. The old names remain for existing programs. */
         {"owned-slots", a.slots_owned},
         {"ballot-conflicts", a.ballot_conflicts},
         {"ballot-conflicts-minute", a.ballot_conflicts_recent},
         {"read-retries", a.read_retries},
     };
-    enum {
-        COUNTERS = sizeof counters / sizeof *counters,
-        STANDARD_NAMES = sizeof standard_names / sizeof *standard_names,
-    };
+    /* The last fields repeat "buckets", "duels", "duels-minute" and "reads-again" under their
+     * documented names. The old names remain for existing programs. */
+    enum { COUNTERS = sizeof counters / sizeof *counters, FIRST_REPEATED = COUNTERS - 4 };
 
-    reply_map(r, 10 + COUNTERS + STANDARD_NAMES);
+    reply_map(r, 10 + COUNTERS);
     reply_shard_identity(s, shard, id, r);
-    reply_map_field_str(r, "role", role_text(REPORT_ACCEPTOR));
+    reply_map_field_str(r, "role", role_names[REPORT_ACCEPTOR]);
     reply_map_field_int(r, "settled", shard->settled);
-    for (size_t i = 0; i < COUNTERS; i++)
+    for (size_t i = 0; i < FIRST_REPEATED; i++)
         reply_map_field_int(r, counters[i].name, has_report ? (int64_t)counters[i].v : -1);
     reply_reachable_acceptors(s, a, r);
-    reply_problem(r, has_report
-                         ? row->problem
-                         : bytes_of_str(missing_row_reason(part, "replica not created yet")));
-    for (size_t i = 0; i < STANDARD_NAMES; i++)
-        reply_map_field_int(r, standard_names[i].name,
-                            has_report ? (int64_t)standard_names[i].v : -1);
+    reply_problem(r,
+                  has_report ? row->problem : bytes_of_str(missing_row_reason(part, NO_REPLICA)));
+    for (size_t i = FIRST_REPEATED; i < COUNTERS; i++)
+        reply_map_field_int(r, counters[i].name, has_report ? (int64_t)counters[i].v : -1);
 }
 
 /* ---- SHARD LIST: the command ---- */
@@ -527,8 +496,7 @@ uint32_t admin_reply_shard_rows(struct server *s, const struct gather *g,
     }
     summarize_shard(s, g, shard, &summary);
     for (uint32_t i = 0; i < h.n; i++) {
-        const struct gather_part *part = gather_find_part(g, h.ids[i]);
-        const struct report_row *row = gather_find_row(part, shard->group);
+        const struct report_row *row = gather_find_row(gather_find_part(g, h.ids[i]), shard->group);
         struct replica_row p = {.server = h.ids[i]};
         if (row != NULL)
             fill_row_from_report(&summary, row, &p);

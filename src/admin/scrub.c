@@ -96,8 +96,7 @@ static void log_lost_ranges(struct server *s, uint32_t shard)
                  ", or to give up those records, stop this server and run: "
                  "sennit store accept-loss --shard %u --yes --data ",
                  shard);
-        if (s->config.config_get == NULL ||
-            !s->config.config_get(s->config.host_ctx, "data", dir, sizeof dir) ||
+        if (!server_read_host_text(s, "data", dir, sizeof dir) ||
             !shell_put_word(&advice, bytes_of_str(dir)))
             buf_putf(&advice, "DIR");
     }
@@ -244,9 +243,8 @@ static int run_scrub_job(struct kv_job *job, struct kv_txn *txn)
 static void start_scrub_job(struct server *s, bool writes)
 {
     s->scrub->job = (struct kv_job){
-        .run = run_scrub_job, .writes = writes, .ops = s->config.kv.ops, .id = ++s->next_job};
-    server_add_action(s, SERVER_JOB)->job = &s->scrub->job;
-    s->n_jobs++;
+        .run = run_scrub_job, .writes = writes, .ops = s->config.kv.ops};
+    server_submit_job(s, &s->scrub->job);
 }
 
 static bool is_scrub_pass_due(const struct server *s, uint64_t interval_ms)

@@ -94,10 +94,8 @@ static void reply_instance_fields(const struct server *s, struct server_id id,
     admin_format_node_id(s, id, run_id);
     snprintf(flags, sizeof flags, "%s%s", role, up ? "" : ",s_down");
     reply_map(r, COMMON_FIELDS + pairs);
-    reply_bulk_str(r, "name");
-    reply_bulk(r, name.len > 0 || server == NULL
-                      ? name
-                      : (struct bytes){(const uint8_t *)server->name.at, server->name.len});
+    reply_map_field_bytes(r, "name",
+                          name.len > 0 || server == NULL ? name : meta_text_bytes(&server->name));
     reply_map_field_str(r, "ip", at->host);
     reply_int_field(r, "port", at->port);
     reply_map_field_str(r, "runid", run_id);
@@ -115,7 +113,7 @@ static void reply_instance_fields(const struct server *s, struct server_id id,
 static uint32_t list_replicas_except_master(const struct meta_shard *shard, struct server_id master,
                                             struct server_id out[2 * META_REPLICAS_MAX])
 {
-    const uint32_t n = admin_list_members(shard, out);
+    const uint32_t n = meta_shard_list_members(shard, out);
     uint32_t n_replicas = 0;
 
     for (uint32_t i = 0; i < n; i++)
@@ -263,8 +261,8 @@ static void append_master_info(const struct server *s, const struct meta_keyspac
     struct host_port at;
 
     address_as_master(s, master, PORT_SENTINEL, &at);
-    buf_putf(out, "name=%.*s,status=%s,address=%s:%lld,slaves=%u,sentinels=%u\r\n", (int)name.len,
-             (const char *)name.at, is_up ? "ok" : "sdown", at.host, (long long)at.port,
+    buf_putf(out, "name=%.*s,status=%s,address=%s:%lld,slaves=%u,sentinels=%u\r\n",
+             BYTES_ARGS(name), is_up ? "ok" : "sdown", at.host, (long long)at.port,
              list_replicas_except_master(shard, master, others), count_other_sentinels(s) + 1);
 }
 

@@ -56,7 +56,7 @@ static struct topology *topology_new(struct server *s, enum client_port port,
 {
     const struct server_id master = admin_reported_master(s, shard);
     struct server_id members[2 * META_REPLICAS_MAX];
-    const uint32_t n_members = admin_list_members(shard, members);
+    const uint32_t n_members = meta_shard_list_members(shard, members);
     const uint32_t n_servers = shard == admin_default_shard(s, 0) ? s->meta.n_servers : 0;
     struct topology *t = mem_alloc(s->mem, topology_bytes(1 + n_members + n_servers));
 
@@ -243,10 +243,10 @@ void sentinel_events_free(struct server *s)
 {
     for (enum client_port port = PORT_MAIN; port < N_CLIENT_PORTS; port++) {
         struct sentinel_watch *w = s->admin->sentinel_watches[port];
-        uint64_t at = 0, id;
-        void *topology;
+        struct topology *topology;
+
         if (w == NULL) continue;
-        while (hmap_next(&w->topologies, &at, &id, &topology))
+        for (uint64_t at = 0; (topology = hmap_next_value(&w->topologies, &at)) != NULL;)
             topology_free(s, topology);
         hmap_free(&w->topologies);
         mem_free(s->mem, w, sizeof *w);

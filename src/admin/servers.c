@@ -4,6 +4,7 @@
  * or removal. */
 #include "admin/admin.h"
 #include "admin/member.h"
+#include "meta/record.h"
 #include "peer/clock_sync.h"
 #include "peer/links.h"
 #include "peer/tls_failure.h"
@@ -36,12 +37,6 @@ const char *admin_server_state_name(const struct meta_server *server, uint32_t n
     return "unknown";
 }
 
-static void reply_text_field(struct reply *r, const char *name, const struct meta_text *text)
-{
-    reply_bulk_str(r, name);
-    reply_bulk(r, (struct bytes){(const uint8_t *)text->at, text->len});
-}
-
 /* Writes the SERVER LIST field that lists the broken links of server `id`: the servers
  * that `id` reaches only through a third server, which relays the messages. */
 static void reply_broken_links(const struct server *s, struct server_id id, struct reply *r)
@@ -59,7 +54,7 @@ static void reply_broken_links(const struct server *s, struct server_id id, stru
         struct tls_failure_text tls;
         const bool is_tls = tls_failure_between(s, id, m->servers[i]->id, &tls);
         reply_map(r, 2u + is_tls);
-        reply_text_field(r, "to", &m->servers[i]->name);
+        reply_map_field_bytes(r, "to", meta_text_bytes(&m->servers[i]->name));
         reply_map_field_str(r, "relay", meta_server_name(m, relay));
         if (is_tls) reply_map_field_str(r, "tls-error", tls.cause);
     }
@@ -79,12 +74,12 @@ void admin_reply_server_row(struct server *s, const struct meta_server *server, 
 
     reply_map(r, 18u + is_tls);
     reply_map_field_int(r, "id", server->id.v);
-    reply_text_field(r, "name", &server->name);
+    reply_map_field_bytes(r, "name", meta_text_bytes(&server->name));
     reply_map_field_str(r, "state", admin_server_state_name(server, remaining));
     reply_map_field_int(r, "reachable", admin_is_server_up(s, server->id));
-    reply_text_field(r, "zone", &server->zone);
-    reply_text_field(r, "client", &server->client_address);
-    reply_text_field(r, "peer", &server->peer_address);
+    reply_map_field_bytes(r, "zone", meta_text_bytes(&server->zone));
+    reply_map_field_bytes(r, "client", meta_text_bytes(&server->client_address));
+    reply_map_field_bytes(r, "peer", meta_text_bytes(&server->peer_address));
     reply_map_field_int(r, "replicas", h.n_replicas);
     reply_map_field_int(r, "leads", h.n_preferred_leader);
     /* Number of shards that must still move off the server. 0 for an active
@@ -99,13 +94,12 @@ void admin_reply_server_row(struct server *s, const struct meta_server *server, 
     clock_sync_describe_problem(s, server->id, problem);
     reply_map_field_str(r, "trouble", problem);
     reply_broken_links(s, server->id, r);
-    reply_bulk_str(r, "http");
-    reply_bulk(r, status_http_address(s, server->id));
+    reply_map_field_bytes(r, "http", status_http_address(s, server->id));
     /* These fields repeat "trouble" and "to-go" under their documented names. The old
      * names remain for existing programs. */
     reply_map_field_str(r, "problem", problem);
     reply_map_field_int(r, "shards-remaining", remaining);
-    reply_text_field(r, "region", &server->region);
+    reply_map_field_bytes(r, "region", meta_text_bytes(&server->region));
     if (is_tls) reply_map_field_str(r, "tls-error", tls.cause);
 }
 

@@ -14,7 +14,7 @@ static struct server_id choose_shard_master(const struct slot_map *map,
                                             const struct meta_shard *shard, uint32_t i)
 {
     struct server_id members[2 * META_REPLICAS_MAX];
-    const uint32_t n = admin_list_members(shard, members);
+    const uint32_t n = meta_shard_list_members(shard, members);
 
     if (shard->preferred_leader.v != 0 && may_be_master(map, shard->preferred_leader))
         return shard->preferred_leader;

@@ -161,8 +161,8 @@ static void reply_acl_log_entries(struct server *s, const struct client_ctx *c, 
     int64_t n = 0;
 
     acl_log_trim(s, s->config.limits.acl_log_max);
-    for (const struct acl_log_entry *e = s->acl_log.newest; e != NULL && n < count_max;
-         e = e->older) {
+    for (const struct acl_log_entry *e = (const void *)s->acl_log.entries.last;
+         e != NULL && n < count_max; e = (const void *)e->link.prev) {
         if (!is_acl_log_entry_visible(c, e)) continue;
         reply_acl_log_entry(s, e, (struct viewer){SEES_NAMES},
                             &(struct reply){&entries, r->version});

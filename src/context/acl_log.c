@@ -14,28 +14,14 @@ static struct bytes truncate_text(struct bytes text)
     return text;
 }
 
-static void unlink_entry(struct acl_log *log, const struct acl_log_entry *e)
-{
-    *(e->newer != NULL ? &e->newer->older : &log->newest) = e->older;
-    *(e->older != NULL ? &e->older->newer : &log->oldest) = e->newer;
-    log->n--;
-}
-
-static void link_newest(struct acl_log *log, struct acl_log_entry *e)
-{
-    e->newer = NULL;
-    e->older = log->newest;
-    *(e->older != NULL ? &e->older->newer : &log->oldest) = e;
-    log->newest = e;
-    log->n++;
-}
-
 void acl_log_trim(struct server *s, uint32_t entries_max)
 {
     while (s->acl_log.n > entries_max) {
-        struct acl_log_entry *e = s->acl_log.oldest;
+        struct acl_log_entry *e = (void *)s->acl_log.entries.first;
+
         check(e != NULL);
-        unlink_entry(&s->acl_log, e);
+        dlist_remove(&s->acl_log.entries, &e->link);
+        s->acl_log.n--;
         buf_free(&e->username);
         buf_free(&e->client);
         mem_free(s->mem, e, sizeof *e + private_names_for(e->object, VIEWER_CLUSTER).len);
@@ -48,16 +34,17 @@ static struct acl_log_entry *unlink_or_create_entry(struct server *s, enum acl_l
                                                     enum acl_log_context context,
                                                     struct bytes object, struct bytes username)
 {
-    struct acl_log_entry *e = s->acl_log.newest;
+    struct acl_log_entry *e = (void *)s->acl_log.entries.last;
 
-    for (uint32_t i = 0; e != NULL && i < GROUP_ENTRIES; i++, e = e->older) {
+    for (uint32_t i = 0; e != NULL && i < GROUP_ENTRIES; i++, e = (void *)e->link.prev) {
         if (e->reason != reason || e->context != context || s->wall.ms - e->updated.ms > GROUP_MS ||
             !bytes_equal(private_names_for(e->object, VIEWER_CLUSTER), object) ||
             !bytes_equal(buf_bytes(&e->username), username))
             continue;
-        unlink_entry(&s->acl_log, e);
+        dlist_remove(&s->acl_log.entries, &e->link);
         return e;
     }
+    s->acl_log.n++;
     e = mem_alloc(s->mem, sizeof *e + object.len);
     *e = (struct acl_log_entry){
         .id = s->acl_log.next_id++,
@@ -84,6 +71,6 @@ void acl_log_add(struct server *s, const struct client_ctx *c, enum acl_log_reas
     e->updated = s->wall;
     e->client.len = 0;
     if (s->acl_log.describe_client != NULL) s->acl_log.describe_client(s, c, &e->client);
-    link_newest(&s->acl_log, e);
+    dlist_append(&s->acl_log.entries, &e->link);
     acl_log_trim(s, s->config.limits.acl_log_max);
 }

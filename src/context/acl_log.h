@@ -7,6 +7,7 @@
 #pragma once
 
 #include "base/buf.h"
+#include "base/dlist.h"
 #include "base/ids.h"
 #include "base/private_text.h"
 
@@ -28,7 +29,7 @@ enum acl_log_context { ACL_LOG_TOPLEVEL = 0, ACL_LOG_MULTI, ACL_LOG_LUA };
 enum { ACL_LOG_TEXT_MAX = 1024 }; /* The object and user name are cut to this size. */
 
 struct acl_log_entry {
-    struct acl_log_entry *newer, *older;
+    struct dlist_link link; /* Must be the first field. */
     uint64_t id, count;
     enum acl_log_reason reason;
     enum acl_log_context context;
@@ -40,7 +41,7 @@ struct acl_log_entry {
 };
 
 struct acl_log {
-    struct acl_log_entry *newest, *oldest;
+    struct dlist entries; /* The oldest comes first. */
     uint32_t n;
     uint64_t next_id;
     /* Appends the client's CLIENT LIST line. The client module sets this callback. */

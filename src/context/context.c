@@ -115,6 +115,17 @@ struct group_state *server_group_state_find(const struct server *s, struct group
     return hmap_find(&s->groups, group.v);
 }
 
+static void resize_group_lists(struct server *s, uint32_t cap)
+{
+    struct group_state ***const lists[] = {&s->all_groups, &s->dirty, &s->syncing, &s->stepping,
+                                           &s->watched};
+
+    for (size_t i = 0; i < sizeof lists / sizeof *lists; i++)
+        *lists[i] = mem_resize(s->mem, *lists[i], s->groups_cap * sizeof **lists[i],
+                               cap * sizeof **lists[i]);
+    s->groups_cap = cap;
+}
+
 struct group_state *server_group_state_ensure(struct server *s, struct group_id group)
 {
     struct group_state *gs = server_group_state_find(s, group);
@@ -122,20 +133,8 @@ struct group_state *server_group_state_ensure(struct server *s, struct group_id 
     gs = s->group_state_new(s);
     gs->group = group;
     hmap_put(&s->groups, group.v, gs);
-    if (s->n_groups == s->groups_cap) {
-        const uint32_t cap = s->groups_cap == 0 ? 16 : s->groups_cap * 2;
-        s->all_groups = mem_resize(s->mem, s->all_groups, s->groups_cap * sizeof *s->all_groups,
-                                   cap * sizeof *s->all_groups);
-        s->dirty = mem_resize(s->mem, s->dirty, s->groups_cap * sizeof *s->dirty,
-                              cap * sizeof *s->dirty);
-        s->syncing = mem_resize(s->mem, s->syncing, s->groups_cap * sizeof *s->syncing,
-                                cap * sizeof *s->syncing);
-        s->stepping = mem_resize(s->mem, s->stepping, s->groups_cap * sizeof *s->stepping,
-                                 cap * sizeof *s->stepping);
-        s->watched = mem_resize(s->mem, s->watched, s->groups_cap * sizeof *s->watched,
-                                cap * sizeof *s->watched);
-        s->groups_cap = cap;
-    }
+    if (s->n_groups == s->groups_cap)
+        resize_group_lists(s, s->groups_cap == 0 ? 16 : s->groups_cap * 2);
     s->all_groups[s->n_groups++] = gs;
     return gs;
 }
@@ -161,14 +160,19 @@ void group_state_mark_active(struct server *s, struct group_state *gs)
     s->watched[s->n_watched++] = gs;
 }
 
-void group_state_submit_job(struct server *s, struct group_state *gs, struct kv_job *job)
+void server_submit_job(struct server *s, struct kv_job *job)
 {
     job->id = ++s->next_job;
-    hmap_put(&s->jobs, job->id, gs);
     server_add_action(s, SERVER_JOB)->job = job;
-    latency_begin(s, LATENCY_JOB, job->id);
-    if (s->n_jobs == 0) s->job_started_at = s->now;
     s->n_jobs++;
+}
+
+void group_state_submit_job(struct server *s, struct group_state *gs, struct kv_job *job)
+{
+    if (s->n_jobs == 0) s->job_started_at = s->now;
+    server_submit_job(s, job);
+    hmap_put(&s->jobs, job->id, gs);
+    latency_begin(s, LATENCY_JOB, job->id);
 }
 
 /* ---- time ---- */
@@ -256,11 +260,7 @@ void context_init(struct server *s, const struct server_config *config, struct i
 
 void context_free(struct server *s)
 {
-    mem_free(s->mem, s->all_groups, s->groups_cap * sizeof *s->all_groups);
-    mem_free(s->mem, s->dirty, s->groups_cap * sizeof *s->dirty);
-    mem_free(s->mem, s->syncing, s->groups_cap * sizeof *s->syncing);
-    mem_free(s->mem, s->stepping, s->groups_cap * sizeof *s->stepping);
-    mem_free(s->mem, s->watched, s->groups_cap * sizeof *s->watched);
+    resize_group_lists(s, 0);
     acl_log_trim(s, 0);
     event_log_free(s);
     keyspace_stats_free(s);

@@ -337,6 +337,8 @@ static inline void group_state_postpone_timeouts(const struct server *s, struct 
 }
 /* Assigns an id to a storage job of the group and asks the host to run the job. */
 void group_state_submit_job(struct server *s, struct group_state *gs, struct kv_job *job);
+/* Gives a storage job its id, and passes the job to the host. */
+void server_submit_job(struct server *s, struct kv_job *job);
 
 /* ---- time ---- */
 /* Returns a timeout of at least `base_ms` that allows for `round_trips` round trips to the
@@ -383,3 +385,18 @@ void context_init(struct server *s, const struct server_config *config, struct i
                   struct wall_time wall);
 /* Frees the shared state. The caller must have freed all group states. */
 void context_free(struct server *s);
+
+/* Returns the usable local replica of a group, or NULL. */
+static inline struct shard *server_find_replica(const struct server *s, struct group_id group)
+{
+    return group_state_replica(server_group_state_find(s, group));
+}
+
+/* Reads a setting or another text that only the host knows. Returns false if there is no
+ * such text. */
+static inline bool server_read_host_text(const struct server *s, const char *name, char *out,
+                                         size_t out_bytes)
+{
+    return s->config.config_get != NULL &&
+           s->config.config_get(s->config.host_ctx, name, out, out_bytes);
+}

@@ -85,14 +85,11 @@ struct shard_counts keyspace_stats_shard_total(const struct server *s)
 {
     const struct keyspace_stats_table *t = &s->keyspace_stats;
     struct shard_counts total = t->unattributed.shards;
-    uint64_t at = 0, id;
-    void *value;
+    const struct keyspace_stats *k;
 
     counters_add(&total, &t->meta.shards, sizeof total, 1);
-    while (hmap_next(&t->by_id, &at, &id, &value)) {
-        const struct keyspace_stats *k = value;
+    for (uint64_t at = 0; (k = hmap_next_value(&t->by_id, &at)) != NULL;)
         counters_add(&total, &k->shards, sizeof total, 1);
-    }
     return total;
 }
 
@@ -170,10 +167,9 @@ void keyspace_stats_init(struct server *s)
 
 void keyspace_stats_free(struct server *s)
 {
-    uint64_t at = 0, id;
     void *k;
 
-    while (hmap_next(&s->keyspace_stats.by_id, &at, &id, &k))
+    for (uint64_t at = 0; (k = hmap_next_value(&s->keyspace_stats.by_id, &at)) != NULL;)
         mem_free(s->mem, k, sizeof(struct keyspace_stats));
     hmap_free(&s->keyspace_stats.by_id);
     usage_table_remove(&s->keyspace_stats.usage, 0);

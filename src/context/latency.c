@@ -2,6 +2,7 @@
 /* Stores the latency samples that the LATENCY command reports. See latency.h. */
 #include "context/latency.h"
 
+#include "base/minmax.h"
 #include "context/context.h"
 
 void latency_add(struct server *s, enum latency_event event, uint64_t ns)
@@ -11,8 +12,7 @@ void latency_add(struct server *s, enum latency_event event, uint64_t ns)
         return;
 
     const int64_t now_s = s->wall.ms / 1000;
-    const uint64_t ms = ns / NS_PER_MS;
-    const uint32_t took = ms < UINT32_MAX ? (uint32_t)ms : UINT32_MAX;
+    const uint32_t took = (uint32_t)min_u64(ns / NS_PER_MS, UINT32_MAX);
 
     if (took > l->worst_ms) l->worst_ms = took;
     if (l->n == 0 || l->samples[(l->n - 1) % LATENCY_SAMPLES].at_s != now_s) {

@@ -14,8 +14,7 @@ const char *out_of_space_format_path(const struct server *s, const char *name, c
 {
     char dir[OUT_OF_SPACE_PATH_MAX] = "";
 
-    if (s->config.config_get == NULL ||
-        !s->config.config_get(s->config.host_ctx, "data", dir, sizeof dir))
+    if (!server_read_host_text(s, "data", dir, sizeof dir))
         snprintf(dir, sizeof dir, "the data directory");
     snprintf(out, out_bytes, "%s/%s", dir, name);
     return out;

@@ -28,13 +28,10 @@ struct bytes password_loggable_name(const struct server *s, struct bytes name)
     return users_find(s, name) != NULL ? name : BYTES_OF(REDACTED);
 }
 
-static bool starts_with(const char *text, struct bytes prefix)
-{
-    return strlen(text) >= prefix.len && memcmp(text, prefix.at, prefix.len) == 0;
-}
-
 bool address_is_loopback(const char *address)
 {
-    return starts_with(address, BYTES_OF("127.")) || starts_with(address, BYTES_OF("[::1]")) ||
-           starts_with(address, BYTES_OF("[::ffff:127."));
+    const struct bytes text = bytes_of_str(address);
+
+    return bytes_start_with(text, "127.") || bytes_start_with(text, "[::1]") ||
+           bytes_start_with(text, "[::ffff:127.");
 }

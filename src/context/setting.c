@@ -152,15 +152,6 @@ static bool parse_time_ms(struct bytes text, uint64_t *out)
     return true;
 }
 
-static bool parse_count(struct bytes text, uint64_t *out)
-{
-    int64_t count;
-
-    if (!parse_i64(text, &count) || count < 0) return false;
-    *out = (uint64_t)count;
-    return true;
-}
-
 static bool parse_micros(struct bytes text, uint64_t *out)
 {
     int64_t us;
@@ -177,7 +168,7 @@ static bool parse_percent(struct bytes text, uint64_t *out)
     uint64_t percent;
 
     if (text.len == 0 || text.at[text.len - 1] != '%') return false;
-    if (!parse_count((struct bytes){text.at, text.len - 1}, &percent) || percent > 100)
+    if (!parse_nonnegative_i64((struct bytes){text.at, text.len - 1}, &percent) || percent > 100)
         return false;
     *out = percent == 0 ? 0 : SERVER_PERCENT | percent;
     return true;
@@ -218,7 +209,7 @@ bool setting_parse(const struct setting *setting, struct bytes text, uint64_t *o
         if (!parse_micros(text, &v)) return false;
         break;
     case SETTING_IS_COUNT:
-        if (!parse_count(text, &v)) return false;
+        if (!parse_nonnegative_i64(text, &v)) return false;
         break;
     }
     if (v < setting->min || v > setting->max) return false;
@@ -344,32 +335,21 @@ void setting_describe_valid_values(const struct setting *setting, char out[SETTI
              min_text, max_text);
 }
 
+/* The machine is little-endian (bytes.h), so a narrow field is the start of a wide number. */
 uint64_t setting_get_limit(const struct setting *setting, const struct server_limits *l)
 {
-    const char *field = (const char *)l + setting->limit_offset;
-    uint32_t narrow;
-    uint64_t v;
+    uint64_t v = 0;
 
-    if (setting->limit_bytes == sizeof narrow) {
-        memcpy(&narrow, field, sizeof narrow);
-        return narrow * setting->limit_unit;
-    }
-    check(setting->limit_bytes == sizeof v);
-    memcpy(&v, field, sizeof v);
+    check(setting->limit_bytes == sizeof(uint32_t) || setting->limit_bytes == sizeof v);
+    memcpy(&v, (const char *)l + setting->limit_offset, setting->limit_bytes);
     return v * setting->limit_unit;
 }
 
 void setting_set_limit(const struct setting *setting, struct server_limits *l, uint64_t v)
 {
-    char *field = (char *)l + setting->limit_offset;
-    const uint64_t wide = v / setting->limit_unit;
-    const uint32_t narrow = (uint32_t)wide;
+    const uint64_t stored = v / setting->limit_unit;
 
-    if (setting->limit_bytes == sizeof narrow) {
-        check(wide == narrow);
-        memcpy(field, &narrow, sizeof narrow);
-        return;
-    }
-    check(setting->limit_bytes == sizeof wide);
-    memcpy(field, &wide, sizeof wide);
+    check(setting->limit_bytes == sizeof stored ||
+          (setting->limit_bytes == sizeof(uint32_t) && stored <= UINT32_MAX));
+    memcpy((char *)l + setting->limit_offset, &stored, setting->limit_bytes);
 }

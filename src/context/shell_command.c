@@ -35,17 +35,11 @@ bool shell_put_operand(struct buf *out, struct bytes word)
     return word.len > 0 && word.at[0] != '-' && shell_put_word(out, word);
 }
 
-static bool get_host_setting(const struct server *s, const char *name, char *out, size_t out_bytes)
-{
-    return s->config.config_get != NULL &&
-           s->config.config_get(s->config.host_ctx, name, out, out_bytes);
-}
-
 static bool host_setting_equals(const struct server *s, const char *name, const char *value)
 {
     char text[16];
 
-    return get_host_setting(s, name, text, sizeof text) && strcmp(text, value) == 0;
+    return server_read_host_text(s, name, text, sizeof text) && strcmp(text, value) == 0;
 }
 
 void shell_put_tls_options(const struct server *s, struct buf *out)
@@ -61,8 +55,8 @@ void shell_put_tls_options(const struct server *s, struct buf *out)
     if (!host_setting_equals(s, "tls-clients", "require")) return;
     buf_putf(out, " --tls");
     for (size_t i = 0; i < n; i++) {
-        if (!get_host_setting(s, files[i].host_value, setting, sizeof setting) ||
-            !get_host_setting(s, setting, path, sizeof path) || path[0] == 0)
+        if (!server_read_host_text(s, files[i].host_value, setting, sizeof setting) ||
+            !server_read_host_text(s, setting, path, sizeof path) || path[0] == 0)
             continue;
         const size_t start = out->len;
         buf_putf(out, " %s", files[i].option);
@@ -78,7 +72,7 @@ void shell_log_tls_options(struct server *s)
 
     shell_put_tls_options(s, &options);
     if (options.len > 0)
-        server_log(s, LOG_INFO, "TLS is required, so add to that command:%.*s", (int)options.len,
-                   (const char *)options.at);
+        server_log(s, LOG_INFO, "TLS is required, so add to that command:%.*s",
+                   BYTES_ARGS(options));
     buf_free(&options);
 }

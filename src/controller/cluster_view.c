@@ -1,7 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Reads the cluster metadata and the health of servers, and sends commands to the meta leader. */
 #include "controller/controller.h"
-#include "meta/record.h"
 #include "route/request/request.h"
 #include "shard/shard.h"
 

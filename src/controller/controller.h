@@ -210,6 +210,18 @@ enum meta_health controller_server_health(const struct server *s, struct server_
 /* Returns whether server `id` is this server, or is connected and has sent a message
  * recently. */
 bool controller_is_server_alive(const struct server *s, struct server_id id);
+
+/* Returns how many of the `n` servers are alive. */
+static inline uint32_t controller_count_alive(const struct server *s, const struct server_id *ids,
+                                              uint32_t n)
+{
+    uint32_t n_alive = 0;
+
+    for (uint32_t i = 0; i < n; i++)
+        n_alive += controller_is_server_alive(s, ids[i]);
+    return n_alive;
+}
+
 /* Sends a meta command to the meta leader and ignores the reply. Returns false without
  * sending if a command from an earlier call is still in flight. */
 bool controller_send_meta_command(struct server *s, const struct meta_command *command);
@@ -229,12 +241,6 @@ struct shard_config reconcile_shard_config(struct server *s, struct group_id gro
 /* Returns the callbacks through which the meta module queries server health and
  * leaders. */
 struct meta_observer reconcile_meta_callbacks(struct server *s);
-/* Applies a committed effect of the meta shard to the in-memory metadata. `ctx` is the
- * server. */
-void reconcile_on_meta_effect(void *ctx, const struct effect *e);
-/* Schedules a rebuild of the metadata after the meta shard's state was replaced. `ctx` is
- * the server. */
-void reconcile_on_meta_reset(void *ctx);
 /* Creates the meta shard's replica if necessary and loads the metadata. Called once the
  * write-ahead log is open. */
 void reconcile_load_meta(struct server *s);
@@ -455,20 +461,14 @@ void rollback_save_replaced(struct server *s, struct group_state *gs, struct log
 /* Runs FAILOVER for a client, and replies when the failover has finished. */
 void failover_run_command(struct server *s, struct client_ctx *c, const struct bytes *args,
                           uint32_t n_args);
-/* Returns the server whose name or numeric id is `text`, or NULL. */
-const struct meta_server *failover_find_server(const struct server *s, struct bytes text);
 
 /* ---- reconcile/forced_failover.c ---- */
-/* Runs FAILOVER ... FORCE, which gives a keyspace new leaders without involving the old
- * ones. If `to` is 0, the replica with the longest log leads each shard. */
+/* Runs a FAILOVER that changes the cluster metadata without involving the old leaders.
+ * META_COMMAND_FORCE gives a keyspace new leaders. If command->server is 0, the replica with the
+ * longest log leads each shard. META_COMMAND_HOME does the same in another region.
+ * META_COMMAND_MOVE moves the single voter of a keyspace with FAILOVER manual. */
 void forced_failover_start(struct server *s, struct client_ctx *c,
-                           const struct meta_keyspace *keyspace, struct server_id to);
-/* Runs FAILOVER ... TO REGION ... FORCE. */
-void forced_failover_to_region(struct server *s, struct client_ctx *c,
-                               const struct meta_keyspace *keyspace, struct bytes region);
-/* Moves the single voter of a keyspace with FAILOVER manual to server `to`. */
-void forced_failover_move_voter(struct server *s, struct client_ctx *c,
-                                const struct meta_keyspace *keyspace, struct server_id to);
+                           const struct meta_command *command);
 /* Evaluates META_COMMAND_FORCE, META_COMMAND_MOVE or META_COMMAND_HOME on the meta
  * leader, and writes the reply. */
 void forced_failover_evaluate(struct server *s, const struct meta_command *command,

@@ -33,14 +33,6 @@ static bool function_change_step(struct server *s, struct task *t)
     return task_reply_with_last_result(t);
 }
 
-static void on_function_change_timeout(struct server *s, struct task *t)
-{
-    (void)s;
-    reply_error(&(struct reply){&t->reply->bytes, t->resp},
-                "UNCERTAIN not every server has the same libraries yet; FUNCTION LIST "
-                "shows the libraries of the server that you query");
-}
-
 static void free_function_change(struct server *s, struct task *t)
 {
     propagation_cancel(s, &((struct function_change *)(void *)t)->propagation);
@@ -49,10 +41,12 @@ static void free_function_change(struct server *s, struct task *t)
 void functions_run_change_command(struct server *s, struct client_ctx *c, const struct bytes *args,
                                   uint32_t n_args)
 {
-    static const struct task_kind kind = {.size = sizeof(struct function_change),
-                                          .step = function_change_step,
-                                          .on_timeout = on_function_change_timeout,
-                                          .cleanup = free_function_change};
+    static const struct task_kind kind = {
+        .size = sizeof(struct function_change),
+        .step = function_change_step,
+        .timeout_error = "UNCERTAIN not every server has the same libraries yet; FUNCTION LIST "
+                         "shows the libraries of the server that you query",
+        .cleanup = free_function_change};
 
     /* Refuse the command until all servers support functions. A meta leader that runs an
      * older version would misread the forwarded FUNCTION command as a KEYSPACE

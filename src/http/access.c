@@ -43,7 +43,7 @@ static bool is_safe_host(const struct server *s, struct bytes field)
     const struct bytes host = http_split_at(&field, ':');
     char name[META_ADDRESS_MAX + 1];
 
-    snprintf(name, sizeof name, "%.*s", (int)host.len, (const char *)host.at);
+    snprintf(name, sizeof name, "%.*s", BYTES_ARGS(host));
     return strspn(name, "0123456789.") == host.len || bytes_equal_nocase(host, "localhost") ||
            address_has_host(s->config.advertise_http, name) ||
            address_has_host(s->config.advertise_client, name);

@@ -142,8 +142,7 @@ void server_http_on_open(struct server *s, struct conn_id conn, struct bytes add
         connection_close(s, all->at[0], "too many HTTP connections");
     all->at[all->n++] = c;
     c->id = conn;
-    snprintf(c->client.address, sizeof c->client.address, "%.*s", (int)address.len,
-             (const char *)address.at);
+    snprintf(c->client.address, sizeof c->client.address, "%.*s", BYTES_ARGS(address));
     c->client.is_trusted = is_trusted;
     c->exchange.client = &c->client;
     c->in = c->out = c->exchange.response.body = buf_new(s->mem);

@@ -44,7 +44,7 @@ static bool can_elect_leader(const struct meta *m, const struct meta_observer *o
 
     for (uint32_t i = 0; i < shard->n_voters; i++)
         n += meta_server(m, shard->voters[i]) != NULL &&
-             (observer == NULL || observer->health(observer->ctx, shard->voters[i]) <= worst);
+             meta_health_of(observer, shard->voters[i]) <= worst;
     return n > shard->n_voters / 2u;
 }
 

@@ -579,10 +579,7 @@ void meta_get_target_members(const struct meta *m, const struct meta_shard *s,
     out->n_learners = 0;
     for (uint32_t i = 0; i < m->n_servers && out->n_learners < META_SERVERS_MAX; i++) {
         const struct server_id id = m->servers[i]->id;
-        bool votes = false;
-        for (uint8_t v = 0; v < s->n_voters; v++)
-            votes = votes || s->voters[v].v == id.v;
-        if (!votes) out->learners[out->n_learners++] = id;
+        if (!meta_shard_has_voter(s, id)) out->learners[out->n_learners++] = id;
     }
 }
 
@@ -600,13 +597,32 @@ bool meta_has_unstarted_shard(const struct meta *m, uint32_t keyspace)
     return false;
 }
 
+uint32_t meta_count_unsettled_shards(const struct meta *m, uint32_t keyspace)
+{
+    const struct meta_shard *s;
+    uint32_t n = 0;
+
+    for (uint32_t i = 0; (s = meta_keyspace_shard_at(m, keyspace, i)) != NULL; i++)
+        n += !s->settled;
+    return n;
+}
+
 bool meta_shard_has_member(const struct meta_shard *s, struct server_id id)
 {
-    for (uint8_t i = 0; i < s->n_voters; i++)
-        if (s->voters[i].v == id.v) return true;
-    for (uint8_t i = 0; i < s->n_learners; i++)
-        if (s->learners[i].v == id.v) return true;
-    return false;
+    return meta_shard_has_voter(s, id) || server_ids_contain(s->learners, s->n_learners, id);
+}
+
+bool meta_shard_has_voter(const struct meta_shard *s, struct server_id id)
+{
+    return server_ids_contain(s->voters, s->n_voters, id);
+}
+
+uint32_t meta_shard_list_members(const struct meta_shard *s,
+                                 struct server_id out[2 * META_REPLICAS_MAX])
+{
+    memcpy(out, s->voters, s->n_voters * sizeof *out);
+    memcpy(out + s->n_voters, s->learners, s->n_learners * sizeof *out);
+    return (uint32_t)s->n_voters + s->n_learners;
 }
 
 uint32_t meta_shard_join_version(const struct meta_shard *s, struct server_id id)
@@ -618,9 +634,7 @@ uint32_t meta_shard_join_version(const struct meta_shard *s, struct server_id id
 
 bool meta_shard_may_have_replica(const struct meta_shard *s, struct server_id id)
 {
-    for (uint8_t i = 0; i < s->n_old; i++)
-        if (s->old[i].v == id.v) return true;
-    return meta_shard_has_member(s, id);
+    return server_ids_contain(s->old, s->n_old, id) || meta_shard_has_member(s, id);
 }
 
 enum mode_column meta_shard_column(const struct meta *m, const struct meta_shard *s)

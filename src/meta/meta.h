@@ -476,6 +476,11 @@ const struct meta_shard *meta_keyspace_shard_at(const struct meta *m, uint32_t k
                                                 uint32_t i);
 /* Returns whether the shard's record lists server `id` as a desired voter or learner. */
 bool meta_shard_has_member(const struct meta_shard *s, struct server_id id);
+/* Returns whether the shard's record lists server `id` as a voter. */
+bool meta_shard_has_voter(const struct meta_shard *s, struct server_id id);
+/* Writes the shard's voters and then its learners to `out`, and returns their number. */
+uint32_t meta_shard_list_members(const struct meta_shard *s,
+                                 struct server_id out[2 * META_REPLICAS_MAX]);
 /* Returns the version of the member list of a shard without a leader, counted from 1. MODE paxos
  * calls this number the epoch. */
 static inline uint64_t meta_shard_member_list_version(const struct meta_shard *s)
@@ -512,6 +517,8 @@ bool meta_shard_is_unstarted(const struct meta_shard *s);
 /* Returns whether the keyspace has a shard whose Raft group is not yet known to have
  * started (see meta_shard_is_unstarted()). */
 bool meta_has_unstarted_shard(const struct meta *m, uint32_t keyspace);
+/* Returns the number of the keyspace's shards whose membership or rules are still changing. */
+uint32_t meta_count_unsettled_shards(const struct meta *m, uint32_t keyspace);
 
 /* The members that a shard's Raft group should have: the voters and learners of its
  * record. For the meta shard, all other servers are learners, although the record does
@@ -567,6 +574,19 @@ struct meta_observer {
     bool (*delays_removal)(void *ctx, struct server_id id);
     bool has_registered_job; /* A continuous backup or a standby reads this cluster's feeds. */
 };
+
+/* Returns the health of server `id`. `observer` may be NULL. */
+static inline enum meta_health meta_health_of(const struct meta_observer *observer,
+                                              struct server_id id)
+{
+    return observer == NULL ? HEALTH_ALIVE : observer->health(observer->ctx, id);
+}
+
+static inline bool meta_is_alive(const struct meta_observer *observer, struct server_id id)
+{
+    return meta_health_of(observer, id) == HEALTH_ALIVE;
+}
+
 /* The output of a metadata change. `effects` collects the encoded record updates, which
  * form the payload of one log entry of the meta shard. */
 struct meta_change {

@@ -4,11 +4,9 @@
 
 #include "base/text.h"
 #include "meta/meta.h"
+#include "meta/record.h"
 #include "meta/region_option.h"
 #include "script/merge.h"
-
-/* Maximum number of bytes of client input that an error repeats. */
-enum { OPTION_TEXT_MAX = 64 };
 
 static const char *const evict_redis_names[OPTION_KEYWORDS_MAX] = {
     [EVICT_NONE] = "noeviction",
@@ -47,32 +45,18 @@ const struct policy_option policy_options[OPTION_END] = {
 
 /* ---- values ---- */
 
-/* A field of struct policy, of any size. */
-union option_field {
-    uint8_t u8;
-    uint16_t u16;
-    uint32_t u32;
-    uint64_t u64;
-};
-
+/* The machine is little-endian (bytes.h), so a narrow field is the start of a wide number. */
 uint64_t policy_option_get(const struct policy *p, enum policy_option_id id)
 {
-    const struct policy_option *o = &policy_options[id];
-    union option_field f = {.u64 = 0};
+    uint64_t value = 0;
 
-    memcpy(&f, (const char *)p + o->offset, o->size);
-    return o->size == 1 ? f.u8 : o->size == 2 ? f.u16 : o->size == 4 ? f.u32 : f.u64;
+    memcpy(&value, (const char *)p + policy_options[id].offset, policy_options[id].size);
+    return value;
 }
 
 void policy_option_set(struct policy *p, enum policy_option_id id, uint64_t value)
 {
-    const struct policy_option *o = &policy_options[id];
-    union option_field f = {.u64 = value};
-
-    if (o->size == 1) f.u8 = (uint8_t)value;
-    if (o->size == 2) f.u16 = (uint16_t)value;
-    if (o->size == 4) f.u32 = (uint32_t)value;
-    memcpy((char *)p + o->offset, &f, o->size);
+    memcpy((char *)p + policy_options[id].offset, &value, policy_options[id].size);
 }
 
 bool policy_option_is_set(const struct policy *p, enum policy_option_id id)
@@ -109,16 +93,6 @@ const char *policy_mode_name(enum policy_mode mode)
     return keyword_of_value(OPTION_MODE, mode);
 }
 
-const char *policy_read_name(enum policy_read read)
-{
-    return keyword_of_value(OPTION_READ, read);
-}
-
-const char *policy_durability_name(enum policy_durability durability)
-{
-    return keyword_of_value(OPTION_DURABILITY, durability);
-}
-
 const char *policy_conflict_name(enum policy_conflict conflict)
 {
     return keyword_of_value(OPTION_CONFLICT, conflict);
@@ -152,11 +126,6 @@ static bool find_keyword(const struct policy_option *o, struct bytes text, uint6
 
 /* ---- parsing ---- */
 
-int policy_option_printable_len(struct bytes text)
-{
-    return (int)(text.len < OPTION_TEXT_MAX ? text.len : OPTION_TEXT_MAX);
-}
-
 static bool parse_keyword(const struct policy_option *o, struct bytes text, uint64_t *out,
                           struct buf *error_text)
 {
@@ -166,8 +135,8 @@ static bool parse_keyword(const struct policy_option *o, struct bytes text, uint
     if (find_keyword(o, text, out)) return true;
     while (end < OPTION_KEYWORDS_MAX && o->keywords[end] != NULL)
         end++;
-    buf_putf(error_text, "BADPOLICY %s '%.*s' is not known; use", o->name,
-             policy_option_printable_len(text), (const char *)text.at);
+    buf_putf(error_text, "BADPOLICY %s '%.*s' is not known; use", o->name, meta_printable_len(text),
+             (const char *)text.at);
     for (uint32_t i = first; i < end; i++)
         buf_putf(error_text, "%s %s", i == first ? "" : i + 1 == end ? " or" : ",", o->keywords[i]);
     return false;
@@ -186,7 +155,7 @@ static bool parse_number(const struct policy_option *o, struct bytes text, uint6
         return true;
     }
     buf_putf(error_text, "BADPOLICY %s '%.*s' is not a number %sfrom %lld to %lld", o->name,
-             policy_option_printable_len(text), (const char *)text.at,
+             meta_printable_len(text), (const char *)text.at,
              o->kind == OPTION_IS_MILLISECONDS ? "of milliseconds " : "", (long long)o->min,
              (long long)o->max);
     return false;
@@ -197,7 +166,7 @@ static bool parse_byte_count(const struct policy_option *o, struct bytes text, u
 {
     if (parse_size(text, out)) return true;
     buf_putf(error_text, "BADPOLICY %s '%.*s' is not a size such as 0, 64mb or 2gb", o->name,
-             policy_option_printable_len(text), (const char *)text.at);
+             meta_printable_len(text), (const char *)text.at);
     return false;
 }
 
@@ -213,8 +182,7 @@ static bool parse_ack(struct policy *p, struct bytes value, struct buf *error_te
         p->ack = (uint8_t)v;
     } else {
         buf_putf(error_text, "BADPOLICY ACK '%.*s' is not async, all or a number from 1 to %d",
-                 policy_option_printable_len(value), (const char *)value.at,
-                 POLICY_REPLICAS_MAX - 1);
+                 meta_printable_len(value), (const char *)value.at, POLICY_REPLICAS_MAX - 1);
         return false;
     }
     return true;

@@ -75,5 +75,3 @@ const char *policy_option_keyword(const struct policy *p, enum policy_option_id 
 /* Parses the option's value into `p`. On failure, writes the error to `error_text`. */
 MUST_USE bool policy_option_parse(struct policy *p, enum policy_option_id id, struct bytes value,
                                   struct buf *error_text);
-/* Returns how many bytes of the client's input `text` to quote in an error message. */
-int policy_option_printable_len(struct bytes text);

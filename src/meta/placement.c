@@ -30,16 +30,9 @@ enum candidate_tier {
 static struct placement_server *find_placement_server(const struct placement *p,
                                                       struct server_id id)
 {
-    uint32_t lo = 0, hi = p->n_servers;
+    const uint32_t at = meta_server_index(p->meta, id);
 
-    while (lo < hi) {
-        const uint32_t mid = lo + (hi - lo) / 2;
-        if (p->servers[mid].server->id.v < id.v)
-            lo = mid + 1;
-        else
-            hi = mid;
-    }
-    return lo < p->n_servers && p->servers[lo].server->id.v == id.v ? &p->servers[lo] : NULL;
+    return at < p->n_servers ? &p->servers[at] : NULL;
 }
 
 /* Returns the zone index of a server, which is the index of the first server in the same
@@ -76,7 +69,8 @@ static uint32_t min_replicas_per_server(const struct placement *p)
 
 struct placement placement_new(const struct meta *m, const struct meta_observer *observer)
 {
-    struct placement p = {.mem = m->mem, .observer = observer, .n_servers = m->n_servers};
+    struct placement p = {
+        .mem = m->mem, .meta = m, .observer = observer, .n_servers = m->n_servers};
 
     p.servers = mem_alloc_zeroed(p.mem, p.n_servers * sizeof *p.servers);
     p.zones = mem_alloc_zeroed(p.mem, p.n_servers * sizeof *p.zones);
@@ -87,8 +81,7 @@ struct placement placement_new(const struct meta *m, const struct meta_observer 
     if (observer != NULL) p.bugs = observer->bugs;
     for (uint32_t i = 0; i < p.n_servers; i++) {
         const struct meta_server *s = m->servers[i];
-        const enum meta_health health = observer == NULL ? HEALTH_ALIVE
-                                                         : observer->health(observer->ctx, s->id);
+        const enum meta_health health = meta_health_of(observer, s->id);
         p.servers[i].server = s;
         p.servers[i].active = s->state == SERVER_ACTIVE;
         p.servers[i].alive = health == HEALTH_ALIVE;
@@ -395,13 +388,6 @@ static void choose_founder(struct placement *p, struct meta_shard *s)
     s->founder = s->preferred_leader = found->server->id;
 }
 
-static bool is_voter(const struct meta_shard *s, struct server_id id)
-{
-    for (uint8_t i = 0; i < s->n_voters; i++)
-        if (s->voters[i].v == id.v) return true;
-    return false;
-}
-
 /* Fills next->old, the list of former members in the shard's new record `next`. The list
  * gets the servers that may hold a replica according to the previous record `before` but
  * are not members in `next`. If `all` is set, as in MODE paxos, the list instead gets all previous
@@ -415,7 +401,7 @@ static void fill_old_members(const struct placement *p, const struct meta_shard 
     if (next->group.v == META_GROUP) return;
     for (uint32_t i = 0; i < p->n_servers && next->n_old < p->replicas_max; i++) {
         const struct server_id id = p->servers[i].server->id;
-        if (all ? is_voter(before, id)
+        if (all ? meta_shard_has_voter(before, id)
                 : meta_shard_may_have_replica(before, id) && !meta_shard_has_member(next, id))
             next->old[next->n_old++] = id;
     }

@@ -84,6 +84,7 @@ struct placement_zone {
 
 struct placement {
     struct mem *mem;
+    const struct meta *meta;
     const struct meta_observer *observer;
     /* The placement state of each server, sorted by server id. */
     struct placement_server *servers;

@@ -6,6 +6,7 @@
 #include "meta/capability.h"
 #include "meta/option.h"
 #include "meta/placement.h"
+#include "meta/record.h"
 #include "meta/region_option.h"
 #include "script/merge.h"
 
@@ -73,7 +74,7 @@ static bool collect_option_values(const struct bytes *args, uint32_t n_args,
 
         if (o == OPTION_END) {
             buf_putf(error_text, "BADPOLICY the option '%.*s' is not known",
-                     policy_option_printable_len(args[i]), (const char *)args[i].at);
+                     meta_printable_len(args[i]), (const char *)args[i].at);
             return false;
         }
         if (i + 1 == n_args) {
@@ -159,7 +160,7 @@ bool policy_is_consistent(const struct policy *p, struct buf *error_text)
         buf_putf(error_text,
                  "BADPOLICY MAXLAG requires READ any, but READ is %s; use READ any or "
                  "MAXLAG 0",
-                 policy_read_name(p->read));
+                 policy_option_keyword(p, OPTION_READ));
         return false;
     }
     return regions_are_consistent(p, error_text) && check_ack_option(p, error_text) &&

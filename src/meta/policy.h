@@ -139,10 +139,6 @@ void policy_print_for_manifest(struct buf *out, const struct policy *p);
 enum policy_read policy_leader_read_level(const struct policy *p);
 /* Returns the name of a MODE value. */
 const char *policy_mode_name(enum policy_mode mode);
-/* Returns the name of a READ value. */
-const char *policy_read_name(enum policy_read read);
-/* Returns the name of a DURABILITY value. */
-const char *policy_durability_name(enum policy_durability durability);
 /* Returns the name of a CONFLICT value. */
 const char *policy_conflict_name(enum policy_conflict conflict);
 /* Returns the name of an EVICT value, such as "lru". */

@@ -49,13 +49,11 @@ bool meta_end_postponement_if_lost(const struct meta *m, const struct meta_obser
 {
     const struct meta_server *server = meta_server(m, s->voters[0]);
 
-    if (server != NULL) {
-        if (observer == NULL || observer->health(observer->ctx, server->id) == HEALTH_ALIVE)
-            return false;
-        if (observer->health(observer->ctx, server->id) != HEALTH_LOST &&
-            server->state != SERVER_LEAVING)
-            return false;
-    }
+    const enum meta_health health = server != NULL ? meta_health_of(observer, server->id)
+                                                   : HEALTH_LOST;
+
+    if (health == HEALTH_ALIVE || (health != HEALTH_LOST && server->state != SERVER_LEAVING))
+        return false;
     s->is_postponed = false;
     return true;
 }

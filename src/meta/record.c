@@ -25,6 +25,11 @@ bool meta_name_is_valid(struct bytes name)
     return true;
 }
 
+int meta_printable_len(struct bytes text)
+{
+    return (int)(text.len < META_NAME_MAX ? text.len : META_NAME_MAX);
+}
+
 void meta_text_set(struct meta_text *out, struct bytes text)
 {
     check(text.len <= META_ADDRESS_MAX);
@@ -37,12 +42,10 @@ void meta_text_set(struct meta_text *out, struct bytes text)
 
 bool record_key_decode(struct bytes key, struct meta_record_key *out)
 {
-    if (key.len == 1 && (key.at[0] == 'c' || key.at[0] == 'r')) {
-        *out = (struct meta_record_key){.kind = key.at[0] == 'c' ? RECORD_CLUSTER : RECORD_RESHARD};
-        return true;
-    }
-    if (key.len == 1 && key.at[0] == 't') {
-        *out = (struct meta_record_key){.kind = RECORD_COMMIT_TIME};
+    if (key.len == 1 && (key.at[0] == 'c' || key.at[0] == 'r' || key.at[0] == 't')) {
+        *out = (struct meta_record_key){.kind = key.at[0] == 'c'   ? RECORD_CLUSTER
+                                                : key.at[0] == 'r' ? RECORD_RESHARD
+                                                                   : RECORD_COMMIT_TIME};
         return true;
     }
     if (key.len < 3 || key.at[1] != '/') return false;
@@ -278,14 +281,6 @@ void record_put_shard(struct buf *effects, const struct meta_shard *s, bool is_n
     record_put_encoded(effects, record_key_for_id(key, 'g', s->group.v), &v, is_new);
 }
 
-void record_delete_keyspace(struct buf *effects, const struct meta_keyspace *k)
-{
-    uint8_t key[RECORD_KEY_MAX];
-
-    effect_encode(effects, &(struct effect){.kind = EFFECT_DELETE,
-                                            .key = record_key_for_keyspace(key, &k->name)});
-}
-
 static void append_library_effect(struct buf *effects, const struct function_library *l,
                                   struct effect e)
 {
@@ -310,20 +305,24 @@ void record_delete_library(struct buf *effects, const struct function_library *l
     append_library_effect(effects, l, (struct effect){.kind = EFFECT_DELETE});
 }
 
+void record_delete(struct buf *effects, struct bytes key)
+{
+    effect_encode(effects, &(struct effect){.kind = EFFECT_DELETE, .key = key});
+}
+
+void record_delete_keyspace(struct buf *effects, const struct meta_keyspace *k)
+{
+    record_delete(effects, record_key_for_keyspace((uint8_t[RECORD_KEY_MAX]){0}, &k->name));
+}
+
 void record_delete_server(struct buf *effects, const struct meta_server *s)
 {
-    uint8_t key[RECORD_KEY_MAX];
-
-    effect_encode(effects, &(struct effect){.kind = EFFECT_DELETE,
-                                            .key = record_key_for_id(key, 's', s->id.v)});
+    record_delete(effects, record_key_for_id((uint8_t[RECORD_KEY_MAX]){0}, 's', s->id.v));
 }
 
 void record_delete_shard(struct buf *effects, const struct meta_shard *s)
 {
-    uint8_t key[RECORD_KEY_MAX];
-
-    effect_encode(effects, &(struct effect){.kind = EFFECT_DELETE,
-                                            .key = record_key_for_id(key, 'g', s->group.v)});
+    record_delete(effects, record_key_for_id((uint8_t[RECORD_KEY_MAX]){0}, 'g', s->group.v));
 }
 
 /* ---- reading ---- */
@@ -463,12 +462,8 @@ static bool are_ids_distinct(const struct server_id *ids, uint32_t n)
 static bool are_members_valid(const struct meta_shard *s)
 {
     struct server_id all[2 * META_REPLICAS_MAX];
-    uint32_t n = 0;
+    const uint32_t n = meta_shard_list_members(s, all);
 
-    for (uint8_t i = 0; i < s->n_voters; i++)
-        all[n++] = s->voters[i];
-    for (uint8_t i = 0; i < s->n_learners; i++)
-        all[n++] = s->learners[i];
     return s->n_voters > 0 && n <= META_REPLICAS_MAX && are_ids_distinct(all, n) &&
            are_ids_distinct(s->old, s->n_old);
 }

@@ -63,6 +63,8 @@ void record_delete_shard(struct buf *effects, const struct meta_shard *s);
 struct buf record_value_new(const struct buf *effects);
 /* Appends to `effects` the update that stores `value` under `key`, and frees `value`. */
 void record_put_encoded(struct buf *effects, struct bytes key, struct buf *value, bool is_new);
+/* Appends an effect that deletes the record `key`. */
+void record_delete(struct buf *effects, struct bytes key);
 /* Reads the version byte of a value. Returns false if the version is unknown. */
 MUST_USE bool record_check_version(struct cursor *in);
 /* Appends the value of a keyspace's record, which record_keyspace_decode() reads. */
@@ -70,6 +72,8 @@ void record_keyspace_encode(struct buf *out, const struct meta_keyspace *k);
 
 /* Returns whether `name` is a valid server or keyspace name: [A-Za-z0-9_.-]{1,64}. */
 bool meta_name_is_valid(struct bytes name);
+/* Returns how many bytes of an argument an error reply quotes. */
+int meta_printable_len(struct bytes text);
 /* Copies `text`, which must have at most META_ADDRESS_MAX bytes, into `out`. */
 void meta_text_set(struct meta_text *out, struct bytes text);
 /* Returns the bytes of `t` without the terminating NUL. */

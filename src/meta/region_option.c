@@ -95,11 +95,6 @@ static void append_region_row(struct policy *p, struct bytes name, uint8_t count
     memcpy(row->name, name.at, name.len);
 }
 
-static int printable_len(struct bytes b)
-{
-    return (int)min_u32((uint32_t)b.len, POLICY_REGION_NAME_MAX);
-}
-
 /* Parses one entry, such as "eu:3", and appends it to the rows of `p`. */
 static bool parse_region_row(struct policy *p, struct bytes entry, struct buf *error_text)
 {
@@ -110,7 +105,7 @@ static bool parse_region_row(struct policy *p, struct bytes entry, struct buf *e
         buf_putf(error_text,
                  "BADPOLICY REGIONS entry '%.*s' is not region:count; use a list such as "
                  "eu:3,us:1 or none",
-                 printable_len(entry), (const char *)entry.at);
+                 meta_printable_len(entry), (const char *)entry.at);
         return false;
     }
     const struct bytes name = {entry.at, (size_t)(colon - entry.at)};
@@ -119,15 +114,15 @@ static bool parse_region_row(struct policy *p, struct bytes entry, struct buf *e
         buf_putf(error_text,
                  "BADPOLICY REGIONS has the invalid name '%.*s'; a region must be 1 to 64 "
                  "of the characters A-Z a-z 0-9 _ . -",
-                 printable_len(name), (const char *)name.at);
+                 meta_printable_len(name), (const char *)name.at);
     } else if (regions_find_row(p, name) < p->n_regions) {
-        buf_putf(error_text, "BADPOLICY REGIONS lists region '%.*s' twice", printable_len(name),
-                 (const char *)name.at);
+        buf_putf(error_text, "BADPOLICY REGIONS lists region '%.*s' twice",
+                 meta_printable_len(name), (const char *)name.at);
     } else if (!parse_i64(number, &count) || count < 1 || count > total_replicas_max(p)) {
         buf_putf(error_text,
                  "BADPOLICY REGIONS count '%.*s' of region '%.*s' is not a number from 1 "
                  "to %u",
-                 printable_len(number), (const char *)number.at, printable_len(name),
+                 meta_printable_len(number), (const char *)number.at, meta_printable_len(name),
                  (const char *)name.at, total_replicas_max(p));
     } else if (p->n_regions == POLICY_REGIONS_MAX) {
         buf_putf(error_text, "BADPOLICY REGIONS lists too many regions: at most %d",
@@ -167,15 +162,10 @@ bool regions_parse(struct policy *p, struct bytes text, struct buf *error_text)
 
 /* ---- validation ---- */
 
-static bool has_single_voter(const struct policy *p)
-{
-    return policy_has_single_voter(p);
-}
-
 bool regions_can_survive_zone(const struct policy *p)
 {
     if (policy_has_capability(p, CAPABILITY_MERGES_WRITES)) return p->replicas >= 2;
-    return p->replicas >= 3 && !has_single_voter(p);
+    return p->replicas >= 3 && !policy_has_single_voter(p);
 }
 
 const char *regions_survive_name(const struct policy *p)
@@ -194,7 +184,7 @@ static bool check_survives_region_loss(const struct policy *p, struct buf *error
     for (uint32_t i = 1; i < p->n_regions; i++)
         if (p->regions[i].count > largest->count) largest = &p->regions[i];
     const bool counts_acks = policy_replies_before_commit(p) && p->ack != ACK_ASYNC;
-    if (has_single_voter(p))
+    if (policy_has_single_voter(p))
         buf_putf(error_text, "BADPOLICY SURVIVE region requires FAILOVER auto");
     else if (total != 3 && total != 5)
         buf_putf(error_text,

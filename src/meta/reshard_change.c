@@ -8,6 +8,7 @@
 #include "meta/keyspace_shards.h"
 #include "meta/placement_region.h"
 #include "meta/record.h"
+#include "meta/region_option.h"
 #include "meta/reshard.h"
 #include "meta/reshard_codec.h"
 
@@ -33,11 +34,6 @@ bool meta_reject_if_resharding(const struct meta *m, uint32_t keyspace, struct r
     return true;
 }
 
-static bool is_alive(const struct meta_observer *observer, struct server_id id)
-{
-    return observer == NULL || observer->health(observer->ctx, id) == HEALTH_ALIVE;
-}
-
 struct server_id meta_reshard_find_awaited_replica(const struct meta *m,
                                                    const struct meta_observer *observer,
                                                    const struct meta_shard *source)
@@ -47,7 +43,7 @@ struct server_id meta_reshard_find_awaited_replica(const struct meta *m,
 
     if (!meta_shard_is_leaderless(m, source)) return awaited;
     for (uint32_t i = 0; i < source->n_voters; i++)
-        if (is_alive(observer, source->voters[i]))
+        if (meta_is_alive(observer, source->voters[i]))
             n_alive++;
         else
             awaited = source->voters[i];
@@ -137,7 +133,7 @@ static struct server_id choose_sender(const struct meta *m, const struct meta_ob
     check(source->n_voters > 0);
     for (uint32_t i = 0; i < source->n_voters; i++) {
         const struct server_id id = source->voters[(first + i) % source->n_voters];
-        if (is_alive(observer, id)) return id;
+        if (meta_is_alive(observer, id)) return id;
     }
     return source->voters[first % source->n_voters];
 }
@@ -264,14 +260,9 @@ void meta_reshard_cancel(const struct meta *m, enum reshard_failure cause, struc
 
 static bool may_store_on_all_servers(const struct meta *m, const struct policy *p)
 {
-    for (uint32_t i = 0; p->n_regions > 0 && i < m->n_servers; i++) {
-        const struct bytes region = meta_text_bytes(&m->servers[i]->region);
-        bool is_listed = false;
-
-        for (uint32_t k = 0; k < p->n_regions; k++)
-            is_listed |= bytes_equal(region, bytes_of_str(p->regions[k].name));
-        if (!is_listed) return false;
-    }
+    for (uint32_t i = 0; p->n_regions > 0 && i < m->n_servers; i++)
+        if (regions_find_row(p, meta_text_bytes(&m->servers[i]->region)) == p->n_regions)
+            return false;
     return true;
 }
 

@@ -153,8 +153,7 @@ void reshard_append_cutover_delete(struct buf *effects, const struct meta_cutove
 {
     char key[CUTOVER_KEY_MAX];
 
-    effect_encode(effects,
-                  &(struct effect){.kind = EFFECT_DELETE, .key = cutover_key(key, cutover)});
+    record_delete(effects, cutover_key(key, cutover));
 }
 
 /* ---- reading ---- */
@@ -322,8 +321,7 @@ static void resize_history(struct meta *m, uint32_t n)
 {
     const size_t size = sizeof *m->cutovers;
 
-    if (n == 0) mem_free(m->mem, m->cutovers, m->n_cutovers * size);
-    m->cutovers = n == 0 ? NULL : mem_resize(m->mem, m->cutovers, m->n_cutovers * size, n * size);
+    m->cutovers = mem_resize(m->mem, m->cutovers, m->n_cutovers * size, n * size);
     m->n_cutovers = n;
 }
 

@@ -181,7 +181,7 @@ bool meta_drop_lost_withdrawn(const struct meta *m, const struct meta_observer *
             !meta_shard_has_capability(m, s, CAPABILITY_JOINT_MEMBER_LISTS))
             continue;
         if (server != NULL && server->state == SERVER_ACTIVE &&
-            (observer == NULL || observer->health(observer->ctx, id) != HEALTH_LOST))
+            meta_health_of(observer, id) != HEALTH_LOST)
             continue;
         remove_server_id(s->withdrawn, &s->n_withdrawn, id);
         return true;

@@ -137,6 +137,12 @@ void reply_map_field_str(struct reply *r, const char *name, const char *v)
     reply_bulk_str(r, v);
 }
 
+void reply_map_field_bytes(struct reply *r, const char *name, struct bytes v)
+{
+    reply_bulk_str(r, name);
+    reply_bulk(r, v);
+}
+
 void reply_map_field_int(struct reply *r, const char *name, int64_t v)
 {
     reply_bulk_str(r, name);

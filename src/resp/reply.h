@@ -41,6 +41,7 @@ void reply_bulk_str(struct reply *r, const char *v);
 void reply_bulk_int(struct reply *r, int64_t v);
 /* Appends a map field with a string value. */
 void reply_map_field_str(struct reply *r, const char *name, const char *v);
+void reply_map_field_bytes(struct reply *r, const char *name, struct bytes v);
 /* Appends a map field with an integer value. */
 void reply_map_field_int(struct reply *r, const char *name, int64_t v);
 /* Appends a map field with an integer value, which is capped at INT64_MAX. */

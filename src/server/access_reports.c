@@ -35,7 +35,7 @@ void access_reports_send(struct server *s, struct group_state *gs, bool is_sweep
 
 bool access_reports_receive(struct server *s, const struct peer_message *message)
 {
-    struct shard *replica = group_state_replica(server_group_state_find(s, message->group));
+    struct shard *replica = server_find_replica(s, message->group);
 
     if (!access_report_is_valid(message->body)) return false;
     if (replica != NULL) shard_access_report_apply(replica, message->body, s->now);

@@ -6,7 +6,6 @@
 #include "context/out_of_space.h"
 #include "controller/reconcile/integrity.h"
 #include "server/lifecycle.h"
-#include "shard/replica/corruption.h"
 
 enum {
     RENEWALS_MAX = 256,

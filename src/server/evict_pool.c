@@ -15,18 +15,13 @@ bool evict_pool_of_keyspace(const struct meta_keyspace *k, uint32_t *pool)
     return policy_has_memory_options(&k->policy) && !k->policy.mirror;
 }
 
-static struct shard *find_replica(struct server *s, struct group_id group)
-{
-    return group_state_replica(server_group_state_find(s, group));
-}
-
 static void list_keyspace(struct server *s, uint32_t keyspace, uint32_t pool,
                           struct pool_contents *c)
 {
     const struct meta_shard *shard;
 
     for (uint32_t i = 0; (shard = meta_keyspace_shard_at(&s->meta, keyspace, i)) != NULL; i++) {
-        struct shard *replica = find_replica(s, shard->group);
+        struct shard *replica = server_find_replica(s, shard->group);
         struct pool_shard entry = {.summary.group = shard->group};
         if (replica == NULL && pool == EVICT_POOL_SERVER) continue;
         if (replica == NULL) {
@@ -81,7 +76,7 @@ void evict_pool_replace_missing_evictors(struct server *s, struct pool_contents 
     for (size_t i = 0; i < n && has_evictor; i++) {
         struct pool_shard *at = &shards[i];
         if (at->has_summary || !at->accepts_writes) continue;
-        struct shard *replica = find_replica(s, at->summary.group);
+        struct shard *replica = server_find_replica(s, at->summary.group);
         shard_take_over_eviction(replica, s->now);
         at->has_summary = shard_summarize_size(replica, s->now, &at->summary);
         at->evictor = s->identity.server;
@@ -96,7 +91,8 @@ void evict_pool_add_scores(struct server *s, struct pool_contents *c, uint32_t t
     for (size_t i = 0; i < n; i++) {
         struct pool_shard *at = &pool_shards(c)[((size_t)turn * SAMPLES_PER_CALL + i) % n];
         if (at->has_summary && at->evictor.v == s->identity.server.v)
-            shard_summarize_scores(find_replica(s, at->summary.group), &samples_left, &at->summary);
+            shard_summarize_scores(server_find_replica(s, at->summary.group), &samples_left,
+                                   &at->summary);
     }
 }
 
@@ -116,7 +112,7 @@ struct pool_shard *evict_pool_find(const struct pool_contents *c, struct group_i
 
 struct server_id evict_pool_expected_evictor(struct server *s, struct group_id group)
 {
-    const struct shard *replica = find_replica(s, group);
+    const struct shard *replica = server_find_replica(s, group);
 
     return replica != NULL ? shard_expected_evictor(replica) : (struct server_id){0};
 }

@@ -52,7 +52,8 @@ struct lifecycle {
     struct instant identity_retry_at; /* When a failed save is repeated, or 0. */
     /* WAL files still to delete before this server can rejoin its old cluster (lost_disk.c). */
     uint32_t n_wal_files_to_remove;
-    struct recover *recover; /* State of `sennit recover`, or NULL in a normal start. */
+    bool is_recovering;      /* `sennit recover` has begun. */
+    uint32_t n_recover_jobs; /* Its checkpoint jobs that are still running. */
 };
 
 /* ---- server.c ---- */
@@ -170,4 +171,3 @@ void recover_on_identity_saved(struct server *s);
 /* Handles a finished checkpoint job of the recovery. Returns false if `job` is not such a
  * job. */
 bool recover_on_job_done(struct server *s, struct kv_job *job, int error);
-void recover_free(struct server *s);

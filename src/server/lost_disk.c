@@ -20,6 +20,7 @@
 #include <stdio.h>
 
 #include "base/file_error.h"
+#include "base/text.h"
 #include "meta/record.h"
 #include "server/lifecycle.h"
 #include "server/server.h"
@@ -58,10 +59,8 @@ void lost_disk_on_claim(struct server *s, const char *claimant, struct bytes joi
     const bool has_served_keys = s->serve_keys_at.ns <= s->now.ns || s->meta.n_servers > 1;
 
     if (s->identity.state == IDENTITY_CLAIMED) return;
-    if (!has_served_keys && join_address.len < sizeof s->identity.rejoin_address) {
-        memcpy(s->identity.rejoin_address, join_address.at, join_address.len);
-        s->identity.rejoin_address[join_address.len] = 0;
-    }
+    if (!has_served_keys && join_address.len < sizeof s->identity.rejoin_address)
+        copy_to_str(s->identity.rejoin_address, sizeof s->identity.rejoin_address, join_address);
     if (s->identity.rejoin_address[0] == 0)
         server_log(s, LOG_ERROR,
                    "wrong data directory: a server of another cluster, at %s, expects "
@@ -136,6 +135,5 @@ void lost_disk_on_file_removed(struct server *s, int error)
 void lost_disk_use_rejoin_address(struct server *s)
 {
     if (s->config.join.len == 0) s->config.join = bytes_of_str(s->identity.rejoin_address);
-    server_log(s, LOG_INFO, "asking to rejoin the cluster at %.*s", (int)s->config.join.len,
-               (const char *)s->config.join.at);
+    server_log(s, LOG_INFO, "asking to rejoin the cluster at %.*s", BYTES_ARGS(s->config.join));
 }

@@ -18,7 +18,6 @@
  *
  * An interrupted recovery can be run again. */
 #include "base/file_error.h"
-#include "context/out_of_space.h"
 #include "meta/former_shard.h"
 #include "meta/record.h"
 #include "meta/region_option.h"
@@ -30,15 +29,9 @@
 #include "shard/multi/replication/site_rejoin.h"
 #include "shard/reshard/reshard.h"
 
-struct recover {
-    uint32_t n_jobs; /* Number of checkpoint jobs that are still running. */
-};
-
 static bool has_nonempty_replica(const struct group_state *gs)
 {
-    if (gs == NULL || gs->shard == NULL) return false;
-    const struct raft_info info = shard_raft_status(gs->shard);
-    return info.last.v > 0;
+    return gs != NULL && gs->shard != NULL && shard_raft_status(gs->shard).last.v > 0;
 }
 
 /* Applies and frees `effects`, which change the metadata. The recovery's checkpoint stores them. */
@@ -223,12 +216,9 @@ static void revert_incomplete_cutover(struct server *s, uint32_t keyspace)
 
 static void format_other_voters(struct server *s, const struct raft_members *c, struct buf *out)
 {
-    bool first = true;
-
     for (uint32_t i = 0; i < c->n_voters; i++) {
         if (c->voters[i].v == s->identity.server.v) continue;
-        buf_putf(out, "%s%s", first ? "" : ", ", meta_server_name(&s->meta, c->voters[i]));
-        first = false;
+        buf_putf(out, "%s%s", out->len > 0 ? ", " : "", meta_server_name(&s->meta, c->voters[i]));
     }
     buf_put_u8(out, 0);
 }
@@ -348,11 +338,9 @@ static void start_recovery_checkpoint(struct server *s, struct group_state *gs,
     /* store_checkpoint_job() must return a job, because the shard runs no other storage job
      * during `sennit recover`. */
     check(job != NULL);
-    job->id = ++s->next_job;
     gs->controller->retire_job = job;
-    server_add_action(s, SERVER_JOB)->job = job;
-    s->n_jobs++;
-    s->lifecycle->recover->n_jobs++;
+    server_submit_job(s, job);
+    s->lifecycle->n_recover_jobs++;
     buf_free(&extra);
 }
 
@@ -440,7 +428,7 @@ void recover_begin(struct server *s)
 {
     struct group_state *meta_gs = server_group_state_find(s, (struct group_id){META_GROUP});
 
-    s->lifecycle->recover = mem_alloc_zeroed(s->mem, sizeof *s->lifecycle->recover);
+    s->lifecycle->is_recovering = true;
     for (uint32_t i = 0; i < s->n_groups; i++)
         if (s->all_groups[i]->shard != NULL) shard_replay_entire_log(s->all_groups[i]->shard);
     if (has_nonempty_replica(meta_gs)) reconcile_rebuild_meta(s);
@@ -475,7 +463,7 @@ void recover_on_identity_saved(struct server *s)
 
 bool recover_on_job_done(struct server *s, struct kv_job *job, int error)
 {
-    if (s->lifecycle->recover == NULL || identity_is_save_job(s, job)) return false;
+    if (!s->lifecycle->is_recovering || identity_is_save_job(s, job)) return false;
     for (uint32_t i = 0; i < s->n_groups; i++) {
         struct group_state *gs = s->all_groups[i];
         if (gs->controller->retire_job != job) continue;
@@ -489,14 +477,8 @@ bool recover_on_job_done(struct server *s, struct kv_job *job, int error)
                     file_error_text(error), file_error_remedy(error));
         return true;
     }
-    if (--s->lifecycle->recover->n_jobs > 0) return true;
+    if (--s->lifecycle->n_recover_jobs > 0) return true;
     s->identity.state = IDENTITY_WAL_OBSOLETE;
     identity_save(s);
     return true;
-}
-
-void recover_free(struct server *s)
-{
-    if (s->lifecycle->recover != NULL)
-        mem_free(s->mem, s->lifecycle->recover, sizeof *s->lifecycle->recover);
 }

@@ -5,6 +5,7 @@
 #include "admin/status/status.h"
 #include "replication/raft/raft.h"
 #include "server/lifecycle.h"
+#include "shard/keyspace_error.h"
 
 enum {
     /* Number of role changes that may be logged in one burst before the rate limit
@@ -62,9 +63,7 @@ static void format_role_change(const struct server *s, struct group_id group,
                                         [LOGGED_FOLLOWER] = "follower",
                                         [LOGGED_CANDIDATE] = "candidate",
                                         [LOGGED_LEADER] = "leader"};
-    const struct meta_shard *shard = meta_shard(&s->meta, group);
-    const struct meta_keyspace *keyspace = shard == NULL ? NULL
-                                                         : meta_keyspace(&s->meta, shard->keyspace);
+    const struct meta_keyspace *keyspace = keyspace_of_group(&s->meta, group);
     char leader[META_LABEL_MAX];
 
     buf_putf(out, "now %s of shard %u", names[current->role], group.v);

@@ -3,8 +3,6 @@
  * actions. lifecycle.h defines "sweep", and group_step.c defines "step" and "dirty". */
 #include "server/server.h"
 
-#include <stdio.h>
-
 #include "admin/scrub.h"
 #include "admin/status/status.h"
 #include "base/coroutine.h"
@@ -95,12 +93,6 @@ void server_free_dropped_groups(struct server *s)
     }
 }
 
-static void free_all_groups(struct server *s)
-{
-    for (uint32_t i = 0; i < s->n_groups; i++)
-        free_group_state(s, s->all_groups[i]);
-}
-
 static bool on_leaderless_message(struct server *s, const struct peer_message *message)
 {
     struct group_state *gs = server_group_state_find(s, message->group);
@@ -177,12 +169,12 @@ void server_free(struct server *s)
      * struct group_state. */
     heap_free(&s->group_state_timers);
     heap_free(&s->expiry_heap);
-    free_all_groups(s);
+    for (uint32_t i = 0; i < s->n_groups; i++)
+        free_group_state(s, s->all_groups[i]);
     coroutine_free(s->replica_budget.spare_coroutine);
     store_shared_free(&s->stores);
     scrub_free(s);
     startup_free(s);
-    recover_free(s);
     mem_free(s->mem, s->lifecycle, sizeof *s->lifecycle);
     users_free(s);
     context_free(s);
@@ -566,7 +558,7 @@ static void advance_life_cycle(struct server *s)
 static bool send_output(struct server *s)
 {
     if (UNLIKELY(s->route->awaits_subscriptions)) pubsub_sync_on_startup(s);
-    bool has_more_work = s->wal_open && s->lifecycle->recover == NULL && s->n_dirty > 0;
+    bool has_more_work = s->wal_open && !s->lifecycle->is_recovering && s->n_dirty > 0;
     has_more_work = status_on_iteration(s) || has_more_work;
     has_more_work = clients_end_iteration(s) || has_more_work;
     http_end_iteration(s);
@@ -586,7 +578,7 @@ void server_end_iteration(struct server *s, struct server_actions *out)
     resume_postponed_requests(s);
     if (s->phase != PHASE_ENDED) peers_receive_deferred(s);
     bool has_more_work = false;
-    if (s->phase != PHASE_ENDED && s->wal_open && s->lifecycle->recover == NULL) {
+    if (s->phase != PHASE_ENDED && s->wal_open && !s->lifecycle->is_recovering) {
         run_due_work(s);
         has_more_work = server_step_dirty_groups(s);
         has_more_work |= act_on_group_progress(s);

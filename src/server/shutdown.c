@@ -62,14 +62,12 @@ void server_stop(struct server *s)
  * time out, and at first no follower may be ready. */
 static bool transfer_leadership(struct server *s, struct group_state *gs)
 {
-    struct raft_info before, after;
+    const struct raft_info before = shard_raft_status(gs->shard);
 
-    before = shard_raft_status(gs->shard);
     if (before.role != RAFT_LEADER || before.config.n_voters == 1) return false;
     if (before.transferring) return true;
     shard_transfer_leadership(gs->shard, (struct server_id){0}, s->now);
-    after = shard_raft_status(gs->shard);
-    if (after.transferring || before.is_idle) group_state_mark_dirty(s, gs);
+    if (shard_raft_status(gs->shard).transferring || before.is_idle) group_state_mark_dirty(s, gs);
     return true;
 }
 

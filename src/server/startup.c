@@ -20,11 +20,14 @@
  * A member that lost its disk and is started without --join also creates a new cluster.
  * Its old cluster then connects and claims it (lost_disk.c). So a new cluster serves no
  * keys until such a claim would have arrived. */
+#include <stdio.h>
+
 #include "admin/scrub.h"
 #include "base/file_error.h"
 #include "base/glob/glob.h"
 #include "base/hash.h"
 #include "base/mutation.h"
+#include "base/text.h"
 #include "context/out_of_space.h"
 #include "context/shell_command.h"
 #include "controller/bootstrap.h"
@@ -99,11 +102,9 @@ void identity_save(struct server *s)
     j->engine = s->config.kv.engine;
     j->clears_store = s->identity.state == IDENTITY_MUST_REJOIN;
     buf_free(&value);
-    j->job = (struct kv_job){
-        .run = run_identity_job, .writes = true, .ops = s->config.kv.ops, .id = ++s->next_job};
+    j->job = (struct kv_job){.run = run_identity_job, .writes = true, .ops = s->config.kv.ops};
     s->lifecycle->identity_job = j;
-    server_add_action(s, SERVER_JOB)->job = &j->job;
-    s->n_jobs++;
+    server_submit_job(s, &j->job);
 }
 
 static uint8_t identity_format_for_level(uint32_t level)
@@ -165,15 +166,10 @@ static bool identity_load(struct server *s, bool *found)
 static void choose_server_name(struct server *s)
 {
     const struct bytes configured_name = s->config.name;
-    if (configured_name.len > 0 && configured_name.len <= META_NAME_MAX) {
-        memcpy(s->identity.name, configured_name.at, configured_name.len);
-        s->identity.name[configured_name.len] = 0;
-        return;
-    }
-    struct buf text = buf_new(s->mem);
-    buf_putf(&text, "s%08x", (unsigned)(prng_next(&s->prng) & 0xffffffffu));
-    memcpy(s->identity.name, text.at, text.len);
-    buf_free(&text);
+    if (configured_name.len > 0 && configured_name.len <= META_NAME_MAX)
+        copy_to_str(s->identity.name, sizeof s->identity.name, configured_name);
+    else
+        snprintf(s->identity.name, sizeof s->identity.name, "s%08x", (unsigned)prng_next(&s->prng));
 }
 
 /* ---- the log ---- */
@@ -446,8 +442,7 @@ void startup_begin(struct server *s)
             server_exit(s, 2,
                         "this data directory belongs to server '%s', not to '%.*s'; omit "
                         "--name or give another --data",
-                        s->identity.name, (int)configured_name.len,
-                        (const char *)configured_name.at);
+                        s->identity.name, BYTES_ARGS(configured_name));
             return;
         }
         if (handle_abnormal_identity(s)) return;
@@ -495,8 +490,7 @@ static void on_join_refused(struct server *s, struct bytes reason)
     bootstrap_on_join_refused(s, reason);
     if (hash == s->lifecycle->join_refusal_hash) return;
     s->lifecycle->join_refusal_hash = hash;
-    server_log(s, LOG_WARNING, "not joined yet, retrying every second: %.*s", (int)reason.len,
-               (const char *)reason.at);
+    server_log(s, LOG_WARNING, "not joined yet, retrying every second: %.*s", BYTES_ARGS(reason));
     if (glob_match(BYTES_OF("*sennit cluster *"), reason)) shell_log_tls_options(s);
 }
 
@@ -565,7 +559,7 @@ void startup_on_identity_saved(struct server *s, int error)
         begin_joining_cluster(s);
         return;
     }
-    if (s->lifecycle->recover != NULL) {
+    if (s->lifecycle->is_recovering) {
         recover_on_identity_saved(s);
         return;
     }

@@ -6,12 +6,13 @@
 #include "admin/health/availability.h"
 
 #include "admin/admin.h"
-#include "admin/health/quorum.h"
+#include "admin/health/health.h"
 #include "controller/reconcile/integrity.h"
 #include "meta/placement.h"
 #include "meta/region_option.h"
 #include "peer/clock_sync.h"
 #include "peer/links.h"
+#include "replication/raft/quorum.h"
 #include "replication/raft/raft_health.h"
 #include "route/backpressure/disk_health.h"
 #include "route/backpressure/throttle_peers.h"
@@ -137,7 +138,7 @@ static int32_t relay_failures_tolerated(struct assessment *a, struct server_id x
 
     for (uint32_t i = 0; i < m->n_servers; i++)
         n += cached_server_view(a, m->servers[i]->id)->connected &&
-             quorum_may_relay(a->server, m->servers[i]->id, x, y);
+             health_may_relay(a->server, m->servers[i]->id, x, y);
     return n - 1;
 }
 

@@ -10,13 +10,9 @@
 #include "base/glob/glob.h"
 #include "base/hash.h"
 #include "base/json.h"
+#include "base/text.h"
 
-#define COPY_TEXT(array, text) copy_text(array, sizeof(array), text)
-
-static void copy_text(char *out, size_t out_bytes, struct bytes text)
-{
-    snprintf(out, out_bytes, "%.*s", (int)text.len, (const char *)text.at);
-}
+#define COPY_TEXT(array, text) copy_to_str(array, sizeof(array), text)
 
 /* ---- facts ---- */
 

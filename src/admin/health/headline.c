@@ -71,7 +71,7 @@ static void put_outage(const struct diagnosis *d, struct buf *out)
     if (are_empty)
         buf_putf(out, "running without data");
     else if (!has_majority(d))
-        buf_putf(out, "unreachable from %.*s", (int)d->queried.len, (const char *)d->queried.at);
+        buf_putf(out, "unreachable from %.*s", BYTES_ARGS(d->queried));
     else
         buf_putf(out, are_running ? "partitioned" : servers.n > 0 ? "unreachable" : "down");
 }
@@ -111,8 +111,7 @@ static void put_failed_jobs(const struct diagnosis *d, struct buf *out)
     for (uint32_t i = 0; i < d->n_problems; i++) {
         const struct problem *p = &d->problems[i];
         if (p->is_error && strcmp(problem_types[p->code].subject, "job") == 0 && n++ == 0)
-            buf_putf(out, "%.*s '%.*s'", (int)p->kind.len, (const char *)p->kind.at,
-                     (int)p->name.len, (const char *)p->name.at);
+            buf_putf(out, "%.*s '%.*s'", BYTES_ARGS(p->kind), BYTES_ARGS(p->name));
     }
     if (n > 1) buf_putf(out, " and %u more job%s", n - 1, n > 2 ? "s" : "");
     if (n > 0) buf_putf(out, " %s not working", n > 1 ? "are" : "is");

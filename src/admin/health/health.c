@@ -10,13 +10,10 @@
 
 #include "admin/admin.h"
 #include "admin/health/keyspace_check.h"
-#include "admin/health/name_list.h"
-#include "admin/health/quorum.h"
-#include "admin/health/regions.h"
 #include "base/hash.h"
-#include "meta/record.h"
 #include "peer/links.h"
 #include "peer/tls_failure.h"
+#include "replication/raft/quorum.h"
 
 enum { NAMES_SHOWN = 3, NAMES_TEXT_MAX = (NAMES_SHOWN + 1) * (META_NAME_MAX + 2) };
 
@@ -70,6 +67,13 @@ struct bytes health_write_blocking_problem(const struct report_row *row)
                    is_removal_wait(row->problem) || report_is_warning(row->problem)
                ? BYTES_OF("")
                : row->problem;
+}
+
+bool health_may_relay(const struct server *s, struct server_id via, struct server_id x,
+                      struct server_id y)
+{
+    return via.v != x.v && via.v != y.v && links_relay_between(s, via, x).v == 0 &&
+           links_relay_between(s, via, y).v == 0;
 }
 
 static const struct report_row *replica_report(const struct shard_view *view, struct server_id id)
@@ -134,6 +138,12 @@ static void classify_voters(struct shard_view *view)
     }
 }
 
+/* Returns the number of voters that are reachable and can take part in writes. */
+static uint32_t count_working_voters(const struct shard_view *view)
+{
+    return view->voters.n - view->unreachable.n - view->impaired.n;
+}
+
 /* Evaluates one set of voters, and stores the result in `view` if this set tolerates fewer failures
  * than the set already stored there. Joint consensus needs a quorum in both the old and the new
  * set, so the weaker set decides. */
@@ -150,19 +160,9 @@ static void assess_voter_set(struct shard_view *view, const struct server_id *id
     for (uint32_t i = 0; i < n && i < META_REPLICAS_MAX; i++)
         candidate.voters.ids[candidate.voters.n++] = ids[i];
     classify_voters(&candidate);
-    const int32_t tolerated = (int32_t)(candidate.voters.n - candidate.unreachable.n -
-                                        candidate.impaired.n) -
-                              (int32_t)candidate.n_needed;
-    const int32_t tolerated_before = (int32_t)(view->voters.n - view->unreachable.n -
-                                               view->impaired.n) -
-                                     (int32_t)view->n_needed;
+    const int32_t tolerated = (int32_t)(count_working_voters(&candidate) - candidate.n_needed);
+    const int32_t tolerated_before = (int32_t)(count_working_voters(view) - view->n_needed);
     if (view->voters.n == 0 || tolerated < tolerated_before) *view = candidate;
-}
-
-/* Returns the number of voters that are reachable and can take part in writes. */
-static uint32_t count_working_voters(const struct shard_view *view)
-{
-    return view->voters.n - view->unreachable.n - view->impaired.n;
 }
 
 /* Fills `view` with the state of a shard's voters. Uses the current membership of the local
@@ -194,34 +194,24 @@ static void assess_shard_members(struct server *s, const struct gather *g,
         assess_voter_set(view, shard->old, shard->n_old, &rules);
 }
 
-/* Fills `view` with the state of `shard`, from the servers' reports in `g`. A MODE paxos shard
- * without a working majority accepts no writes, so it is treated like a shard without a leader. */
-static void build_shard_view(struct server *s, const struct gather *g,
-                             const struct meta_shard *shard, struct shard_view *view)
-{
-    assess_shard_members(s, g, shard, view);
-    if (view->is_paxos && count_working_voters(view) < view->n_needed) view->leader_report = NULL;
-}
-
 struct replica_count {
     uint32_t n;
-    struct name_list unreachable;
+    struct server_set unreachable; /* `ids` has only the first NAMES_SHOWN servers. */
 };
 
 static void count_replica(const struct shard_view *view, struct server_id id,
                           struct replica_count *count)
 {
     count->n++;
-    if (!has_server_replied(view, id))
-        name_list_add(&count->unreachable, bytes_of_str(meta_server_name(&view->server->meta, id)));
+    if (has_server_replied(view, id)) return;
+    if (count->unreachable.n < NAMES_SHOWN) count->unreachable.ids[count->unreachable.n] = id;
+    count->unreachable.n++;
 }
 
 static void count_if_not_voter(const struct shard_view *view, struct server_id id,
                                struct replica_count *count)
 {
-    for (uint32_t i = 0; i < view->voters.n; i++)
-        if (view->voters.ids[i].v == id.v) return;
-    count_replica(view, id, count);
+    if (!server_ids_contain(view->voters.ids, view->voters.n, id)) count_replica(view, id, count);
 }
 
 /* Counts the voters and the learners. Every server has a replica of the meta shard, and a MODE
@@ -281,17 +271,13 @@ static void explain_cut_off(const struct shard_view *view, struct health *h)
     const struct meta_server *server = meta_server(&view->server->meta, other->server);
     const uint32_t others = view->gather->n_parts - 1;
 
-    if (others == 1)
-        format_health_text(
-            h->reason,
-            "%s (the server queried) cannot reach the other server: it is partitioned, "
-            "or the other server is down",
-            view->server->identity.name);
-    else
-        format_health_text(h->reason,
-                           "%s (the server queried) cannot reach the other %u servers: it is "
-                           "partitioned, or they are down",
-                           view->server->identity.name, others);
+    char who[32] = "server";
+
+    if (others != 1) snprintf(who, sizeof who, "%u servers", others);
+    format_health_text(
+        h->reason,
+        "%s (the server queried) cannot reach the other %s: it is partitioned, or %s down",
+        view->server->identity.name, who, others == 1 ? "the other server is" : "they are");
     format_health_text(
         h->advice,
         "start the servers that are down; if they are running, fix the network or query "
@@ -306,20 +292,16 @@ static void explain_unreachable_replicas(const struct shard_view *view, struct h
 {
     const struct replica_count all = count_replicas(view);
     const uint32_t n = all.unreachable.n;
-    struct buf text = buf_new(view->server->mem);
+    char names[NAMES_TEXT_MAX], voters[64] = "";
 
-    buf_putf(&text, "%u of %u replicas %s unreachable (", n, all.n, n == 1 ? "is" : "are");
-    for (uint32_t i = 0; i < n && i < NAMES_SHOWN; i++)
-        buf_putf(&text, "%s%.*s", i > 0 ? ", " : "", (int)all.unreachable.shown[i].len,
-                 (const char *)all.unreachable.shown[i].at);
-    if (n > NAMES_SHOWN) buf_putf(&text, " and %u more", n - NAMES_SHOWN);
-    buf_put_u8(&text, ')');
     if (all.n > view->voters.n && view->unreachable.n == view->voters.n)
-        buf_putf(&text, ", including all %u voters", view->voters.n);
+        snprintf(voters, sizeof voters, ", including all %u voters", view->voters.n);
     else if (all.n > view->voters.n)
-        buf_putf(&text, ", including %u of the %u voters", view->unreachable.n, view->voters.n);
-    format_health_text(h->reason, "%.*s", (int)text.len, (const char *)text.at);
-    buf_free(&text);
+        snprintf(voters, sizeof voters, ", including %u of the %u voters", view->unreachable.n,
+                 view->voters.n);
+    format_health_text(h->reason, "%u of %u replicas %s unreachable (%s)%s", n, all.n,
+                       n == 1 ? "is" : "are", format_server_names(view, &all.unreachable, names),
+                       voters);
 }
 
 static void explain_missing_voters(const struct shard_view *view, struct health *h)
@@ -330,8 +312,7 @@ static void explain_missing_voters(const struct shard_view *view, struct health 
         format_health_text(h->reason, "%u of %u replicas cannot take part in writes (%s)%s%.*s",
                            view->impaired.n, count_replicas(view).n,
                            format_server_names(view, &view->impaired, names),
-                           view->impairment.len > 0 ? ": " : "", (int)view->impairment.len,
-                           (const char *)view->impairment.at);
+                           view->impairment.len > 0 ? ": " : "", BYTES_ARGS(view->impairment));
         if (refusal_of_text(view->impairment) != SHARD_ACCEPTED)
             format_health_text(h->advice, "%s", refusal_advice(view->impairment));
         else
@@ -411,8 +392,7 @@ static void advise_on_unreachable(const struct shard_view *view, struct health *
 static void explain_no_leader(const struct shard_view *view, struct health *h)
 {
     if (is_unrepairable(view->impairment)) {
-        format_health_text(h->reason, "%.*s", (int)view->impairment.len,
-                           (const char *)view->impairment.at);
+        format_health_text(h->reason, "%.*s", BYTES_ARGS(view->impairment));
         format_health_text(h->advice, "%s", refusal_advice(view->impairment));
     } else if (count_working_voters(view) >= view->n_needed) {
         format_health_text(h->reason, "enough replicas are reachable, but none is the leader");
@@ -440,18 +420,17 @@ static void explain_refused_writes(const struct shard_view *view, struct health 
     struct health missing = {.reason = ""};
 
     if (view->unreachable.n > 0) explain_missing_voters(view, &missing);
-    format_health_text(
-        h->reason, "%s%s reports: %.*s%s%s", meta_server_name(&view->server->meta, view->leader),
-        view->is_leaderless ? "" : " (the leader)", (int)problem.len, (const char *)problem.at,
-        view->unreachable.n > 0 ? "; " : "", missing.reason);
+    format_health_text(h->reason, "%s%s reports: %.*s%s%s",
+                       meta_server_name(&view->server->meta, view->leader),
+                       view->is_leaderless ? "" : " (the leader)", BYTES_ARGS(problem),
+                       view->unreachable.n > 0 ? "; " : "", missing.reason);
     format_health_text(h->advice, "%s", refusal_advice(problem));
 }
 
 static void explain_delayed_removal(const struct shard_view *view, struct health *h)
 {
     format_health_text(h->reason, "shard %u: %.*s", view->shard->group.v,
-                       (int)view->leader_report->problem.len,
-                       (const char *)view->leader_report->problem.at);
+                       BYTES_ARGS(view->leader_report->problem));
     format_health_text(h->advice,
                        "no action is required; the remaining replicas read all their data first");
 }
@@ -468,7 +447,7 @@ static void explain_too_few_servers(const struct shard_view *view, uint32_t serv
                            meta_server_name(&view->server->meta, view->voters.ids[0]));
     format_health_text(
         h->advice, "no action is required; to tolerate a server failure, start %s with --join %.*s",
-        servers == 1 ? "two more servers" : "a third server", (int)peer.len, (const char *)peer.at);
+        servers == 1 ? "two more servers" : "a third server", BYTES_ARGS(peer));
 }
 
 /* Explains why a shard tolerates no failure although all of its servers are up. The cause
@@ -586,7 +565,7 @@ static int32_t count_relays(const struct shard_view *view, struct server_id x, s
     for (uint32_t i = 0; i < view->gather->n_parts; i++) {
         const struct server_id id = view->gather->parts[i].server;
         n += view->gather->parts[i].state == PART_RECEIVED &&
-             quorum_may_relay(view->server, id, x, y);
+             health_may_relay(view->server, id, x, y);
     }
     return n;
 }
@@ -639,7 +618,9 @@ static struct health_row rate_shard_health(struct server *s, const struct gather
                                            const struct meta_shard *shard, struct shard_view *view,
                                            struct broken_link *weakest)
 {
-    build_shard_view(s, g, shard, view);
+    assess_shard_members(s, g, shard, view);
+    /* A MODE paxos shard without a working majority is treated like a shard without a leader. */
+    if (view->is_paxos && count_working_voters(view) < view->n_needed) view->leader_report = NULL;
     view->refusal = leader_refusal_reason(view);
     struct health_row row = {.keyspace = shard->keyspace,
                              .shard = shard->group,

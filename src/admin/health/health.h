@@ -55,6 +55,10 @@ struct health_list health_of_all_keyspaces(struct server *s, const struct gather
 void health_list_free(struct server *s, struct health_list *l);
 /* Returns the problem that keeps a replica from taking part in writes, or an empty text. */
 struct bytes health_write_blocking_problem(const struct report_row *row);
+/* Returns whether `via` is a third server whose links to `x` and `y` are not known to be
+ * broken, so that `via` can relay their traffic while it is up. */
+bool health_may_relay(const struct server *s, struct server_id via, struct server_id x,
+                      struct server_id y);
 /* Appends a one-sentence summary that names the keyspace, such as "Reads and writes to
  * orders have failed since 03:02 UTC: 2 of 3 replicas are unreachable (s2, s3)". */
 void health_append_sentence(const struct health *h, struct wall_time now, struct buf *out);

@@ -1,6 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Writes the rows of KEYSPACE HEALTH, and the sentence that summarizes a keyspace's health. */
-#include "admin/admin.h"
 #include "admin/health/health.h"
 #include "admin/health/regions.h"
 
@@ -54,17 +53,14 @@ void health_reply_row(struct server *s, const struct gather *g, const struct hea
     reply_map_field_int(r, "writable", h->row.writable);
     reply_map_field_int(r, "failures_left", h->row.failures_left);
     reply_map_field_int(r, "failures_most", h->row.failures_max);
-    reply_bulk_str(r, "summary");
-    reply_bulk(r, buf_bytes(&text));
+    reply_map_field_bytes(r, "summary", buf_bytes(&text));
     reply_map_field_str(r, "why", h->reason);
     text.len = 0;
     remedy_append_advice(s, reader, h->advice, &text);
-    reply_bulk_str(r, "help");
-    reply_bulk(r, buf_bytes(&text));
+    reply_map_field_bytes(r, "help", buf_bytes(&text));
     text.len = 0;
     remedy_append_shell_command(s, reader, g, h->keyspace, &h->remedy, &text);
-    reply_bulk_str(r, "command");
-    reply_bulk(r, buf_bytes(&text));
+    reply_map_field_bytes(r, "command", buf_bytes(&text));
     reply_map_field_int(r, "since_ms", h->row.since.ms != 0 ? h->row.since.ms : -1);
     regions_write_health_fields(s, g, h->keyspace, r);
     reply_map_field_str(r, "cause", h->row.cause);

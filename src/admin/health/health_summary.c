@@ -5,8 +5,6 @@
 #include <stdio.h>
 #include <string.h>
 
-#include "base/text.h"
-
 enum { NAMES_SHOWN = 6, MINUTE_MS = 60000, DAY_MINUTES = 24 * 60 };
 
 /* The worse health level comes first, then the row that tolerates fewer server failures.
@@ -42,8 +40,7 @@ bool health_is_same(const struct health_row *a, const struct health_row *b)
 void health_describe_problem(const struct health_row *rows, uint32_t n, struct bytes sentence,
                              char out[HEALTH_SUMMARY_MAX])
 {
-    size_t len = (size_t)snprintf(out, HEALTH_SUMMARY_MAX, "%.*s", (int)sentence.len,
-                                  (const char *)sentence.at);
+    size_t len = (size_t)snprintf(out, HEALTH_SUMMARY_MAX, "%.*s", BYTES_ARGS(sentence));
     uint32_t others = 0;
 
     for (uint32_t i = 1; i < n; i++) {

@@ -53,9 +53,7 @@ static bool has_data_for_repair(const struct meta_shard *shard, struct server_id
     const uint8_t n = is_changing ? shard->n_old : shard->n_voters;
 
     if (row->role != REPORT_ACCEPTOR) return row->role != REPORT_LEARNER || row->applied.v > 0;
-    for (uint8_t i = 0; i < n; i++)
-        if (ids[i].v == id.v) return true;
-    return false;
+    return server_ids_contain(ids, n, id);
 }
 
 static struct integrity_tally tally_replica_integrity(const struct gather *g,

@@ -11,7 +11,6 @@
  * repair that does not end is given up after REPAIR_MAX_MS. */
 #include "admin/health/keyspace_check.h"
 
-#include "admin/admin.h"
 #include "route/request/task.h"
 
 enum { CONCURRENT_SHARDS_MAX = 4, POLL_MS = 50, COMPARISONS_MAX = 3, REPAIR_MAX_MS = 3600000 };

@@ -63,8 +63,7 @@ static struct detail format_job(struct bytes kind, struct bytes name)
 {
     struct detail text;
 
-    snprintf(text.at, sizeof text.at, "%.*s '%.*s'", (int)kind.len, (const char *)kind.at,
-             (int)name.len, (const char *)name.at);
+    snprintf(text.at, sizeof text.at, "%.*s '%.*s'", BYTES_ARGS(kind), BYTES_ARGS(name));
     return text;
 }
 
@@ -73,8 +72,8 @@ static struct detail format_policy(struct bytes ack, struct bytes durability)
     struct detail text = {"its old policy"};
 
     if (ack.len > 0)
-        snprintf(text.at, sizeof text.at, "ACK %.*s, DURABILITY %.*s", (int)ack.len,
-                 (const char *)ack.at, (int)durability.len, (const char *)durability.at);
+        snprintf(text.at, sizeof text.at, "ACK %.*s, DURABILITY %.*s", BYTES_ARGS(ack),
+                 BYTES_ARGS(durability));
     return text;
 }
 

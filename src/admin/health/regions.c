@@ -82,11 +82,6 @@ uint32_t regions_build_rows(const struct server *s, const struct gather *g,
     return n;
 }
 
-bool region_loss_is_survived(enum region_loss loss)
-{
-    return loss <= REGION_LOSS_RECENT_WRITES;
-}
-
 void regions_write_health_fields(const struct server *s, const struct gather *g,
                                  const struct meta_keyspace *k, struct reply *r)
 {
@@ -97,8 +92,7 @@ void regions_write_health_fields(const struct server *s, const struct gather *g,
     reply_array(r, n);
     for (uint32_t i = 0; i < n; i++) {
         reply_map(r, 6);
-        reply_bulk_str(r, "name");
-        reply_bulk(r, rows[i].name);
+        reply_map_field_bytes(r, "name", rows[i].name);
         reply_map_field_int(r, "replicas_wanted", rows[i].wanted);
         reply_map_field_int(r, "replicas_missing", rows[i].missing);
         reply_map_field_str(r, "if_lost", loss_names[rows[i].loss]);

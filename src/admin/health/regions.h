@@ -21,9 +21,6 @@ struct region_row {
  * If `g` is NULL, those are the replicas on the servers that this server cannot reach. */
 uint32_t regions_build_rows(const struct server *s, const struct gather *g,
                             const struct meta_keyspace *k, struct region_row rows[REGION_ROWS_MAX]);
-/* Returns whether writes continue without an operator's action if losing a region has the outcome
- * `loss`. */
-bool region_loss_is_survived(enum region_loss loss);
 /* Writes the fields "regions" and "misplaced_shards" of a KEYSPACE HEALTH row. */
 void regions_write_health_fields(const struct server *s, const struct gather *g,
                                  const struct meta_keyspace *k, struct reply *r);

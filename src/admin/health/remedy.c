@@ -27,7 +27,7 @@ static bool put_options_for_address(struct server *s, struct bytes address, stru
     shell_put_tls_options(s, out);
     if (s->config.password.len == 0) return true;
     buf_putf(out, " --password-file");
-    return status_read_host_text(s, "password-file", path, sizeof path) &&
+    return server_read_host_text(s, "password-file", path, sizeof path) &&
            shell_put_operand(out, bytes_of_str(path));
 }
 
@@ -97,7 +97,7 @@ static bool put_command_beside_server(struct server *s, struct server_id id, str
         return put_command_on_machine(s, id, command, out);
     buf_putf(out, "%s", launcher->exec_prefix);
     const bool ok = put_lines_as_words(out, arguments);
-    buf_putf(out, "%s %.*s", launcher->exec_suffix, (int)command.len, (const char *)command.at);
+    buf_putf(out, "%s %.*s", launcher->exec_suffix, BYTES_ARGS(command));
     return ok;
 }
 
@@ -115,7 +115,7 @@ static bool put_admin_socket_command(struct server *s, enum remedy_reader reader
     if (reader == READER_CLI || !users_require_login(s) || s->config.password.len > 0) return false;
     struct buf command = buf_new(s->mem);
     buf_putf(&command, "%s%.*s %s", bytes_start_with(profile.launch, "systemd\n") ? "sudo " : "",
-             (int)words.len, (const char *)words.at, option);
+             BYTES_ARGS(words), option);
     bool ok = shell_put_operand(&command, profile.data_directory);
     buf_putf(&command, "/admin.sock");
     ok = ok && put_command_beside_server(s, id, buf_bytes(&command), out);

@@ -4,7 +4,6 @@
 
 #include "admin/health/name_list.h"
 #include "base/json.h"
-#include "base/text.h"
 
 enum { VALUES_SHOWN = 3, VALUE_BYTES_MAX = 64 };
 
@@ -47,11 +46,7 @@ bool setting_describe_difference(const struct setting *setting,
     buf_putf(out, "%s is", setting->name);
     for (uint32_t i = 0; i <= VALUES_SHOWN && groups[i].servers.n > 0; i++) {
         const struct bytes value = groups[i].value.len > 0 ? groups[i].value : BYTES_OF("empty");
-        buf_putf(out, "%s %.*s on ",
-                 i == 0   ? ""
-                 : i == 1 ? ", but"
-                          : ", and",
-                 (int)value.len, (const char *)value.at);
+        buf_putf(out, "%s %.*s on ", i == 0 ? "" : i == 1 ? ", but" : ", and", BYTES_ARGS(value));
         name_list_append(&groups[i].servers, out);
     }
     return true;

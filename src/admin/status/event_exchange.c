@@ -13,7 +13,6 @@
  * Shared events from one server process arrive in order, on any path. An event is
  * therefore a duplicate if the log has a shared event of the same origin with an id that
  * is at least as high. */
-#include <string.h>
 
 #include "admin/admin.h"
 #include "admin/status/status_state.h"
@@ -65,11 +64,11 @@ static bool update_own_profile(struct server *s, struct status_member *self)
     *p = status_server_profile(s, s->identity.server);
     if (self->profile.len > 0 && p->memory_limit == s->mem->limit) return false;
     if (self->profile.len == 0) {
-        if (status_read_host_text(s, "data_directory", directory, sizeof directory))
+        if (server_read_host_text(s, "data_directory", directory, sizeof directory))
             p->data_directory = bytes_of_str(directory);
-        if (status_read_host_text(s, "launch", launch, sizeof launch))
+        if (server_read_host_text(s, "launch", launch, sizeof launch))
             p->launch = bytes_of_str(launch);
-        if (!status_read_host_text(s, "usable_memory", memory, sizeof memory) ||
+        if (!server_read_host_text(s, "usable_memory", memory, sizeof memory) ||
             !parse_size(bytes_of_str(memory), &p->memory_available))
             p->memory_available = 0;
     }

@@ -12,14 +12,17 @@
 
 #include "admin/admin.h"
 #include "admin/health/availability.h"
+#include "admin/health/facts.h"
 #include "admin/health/regions.h"
 #include "admin/info.h"
 #include "admin/mirror_status.h"
 #include "admin/prometheus.h"
 #include "admin/status/registration_status.h"
-#include "admin/status/reshard_status.h"
 #include "admin/status/status.h"
 #include "base/stats/counters.h"
+#include "base/text.h"
+#include "controller/reshard/report.h"
+#include "controller/retention/registrations.h"
 #include "meta/record.h"
 #include "shard/evict/limit.h"
 #include "shard/mirror/mirror_apply.h"
@@ -154,7 +157,7 @@ static void collect_shards(const struct scrape *m, struct keyspace_series *serie
 
     series->limits_data |= policy_has_memory_options(&k->policy);
     for (uint32_t i = 0; (shard = meta_keyspace_shard_at(&s->meta, k->id, i)) != NULL; i++) {
-        struct shard *replica = group_state_replica(server_group_state_find(s, shard->group));
+        struct shard *replica = server_find_replica(s, shard->group);
         if (replica == NULL) continue;
         const bool reports = key_reporting_server(m, shard, replica, has_leader).v ==
                              s->identity.server.v;
@@ -175,7 +178,7 @@ static struct region_sample *get_region_sample(struct buf *samples, struct bytes
         if (bytes_equal(bytes_of_str(all[i].name), name)) return &all[i];
     struct region_sample *added = (void *)buf_extend(samples, sizeof *added);
     *added = (struct region_sample){.survives_loss = true};
-    snprintf(added->name, sizeof added->name, "%.*s", (int)name.len, (const char *)name.at);
+    copy_to_str(added->name, sizeof added->name, name);
     return added;
 }
 
@@ -188,7 +191,8 @@ static void collect_regions(const struct server *s, struct keyspace_series *seri
     for (uint32_t i = 0; i < n; i++) {
         struct region_sample *sample = get_region_sample(&series->regions, rows[i].name);
         if (rows[i].missing > sample->missing) sample->missing = rows[i].missing;
-        if (!region_loss_is_survived(rows[i].loss)) sample->survives_loss = false;
+        /* The worse outcomes stop the writes until an operator acts. */
+        if (rows[i].loss > REGION_LOSS_RECENT_WRITES) sample->survives_loss = false;
     }
 }
 
@@ -320,6 +324,27 @@ static void put_location(const struct scrape *m)
     prometheus_pop_labels(m->p, 0);
 }
 
+/* Writes a figure of the running resharding, or nothing while no resharding runs. */
+static void put_reshard(const struct scrape *m, uint64_t value)
+{
+    if (m->s->meta.reshard.phase != RESHARD_IDLE)
+        prometheus_write_labelled(m->p, "keyspace", m->s->meta.planned.name.at, value);
+}
+
+/* Returns the job after `r`, or the first job if `r` is NULL, and sets the labels to that job's.
+ * Returns NULL after the last job. */
+static const struct registration *next_job(const struct scrape *m, const struct registration *r)
+{
+    const struct registration_set *set = registrations_latest(m->s);
+
+    r = r == NULL ? set->at : r + 1;
+    prometheus_pop_labels(m->p, 0);
+    if (r == set->at + set->n) return NULL;
+    prometheus_push_label(m->p, "name", meta_text_bytes(&r->name));
+    prometheus_push_label(m->p, "kind", bytes_of_str(registration_kind_name(r)));
+    return r;
+}
+
 static void put_commands(const struct scrape *m)
 {
     for (uint32_t id = 1; id < COMMAND_END; id++) {
@@ -361,75 +386,47 @@ static void put_traffic(const struct scrape *m, enum peer_traffic counter)
     for (uint32_t i = 0; i < m->s->meta.n_servers; i++) {
         const struct meta_server *server = m->s->meta.servers[i];
         const struct peer *peer = peer_find(m->s, server->id);
-        if (peer == NULL) continue;
-        prometheus_push_label(m->p, "peer", meta_text_bytes(&server->name));
-        prometheus_write_integer(m->p, peer->traffic[counter]);
-        prometheus_pop_labels(m->p, 0);
+        if (peer != NULL)
+            prometheus_write_labelled(m->p, "peer", server->name.at, peer->traffic[counter]);
     }
 }
 
-static void put_host_value(const struct scrape *m, const char *name)
+/* Writes the value that the host reports under `name`. Returns false if there is none. */
+static bool put_host_value(const struct scrape *m, const char *name)
 {
-    struct buf value = buf_new(m->s->mem);
+    char value[64];
+    const bool is_known = server_read_host_text(m->s, name, value, sizeof value);
 
-    if (info_append_host_value(m->s, &value, name))
-        prometheus_write_sample(m->p, buf_bytes(&value));
-    buf_free(&value);
+    if (is_known) prometheus_write_sample(m->p, bytes_of_str(value));
+    return is_known;
 }
 
-static void put_labelled_host_value(const struct scrape *m, const char *label, const char *text,
-                                    const char *name)
-{
-    const size_t mark = prometheus_push_label(m->p, label, bytes_of_str(text));
-
-    put_host_value(m, name);
-    prometheus_pop_labels(m->p, mark);
-}
-
-/* Writes one sample for each space-separated word in `texts`. The sample is the value that the host
- * reports under the name `prefix` followed by the word. */
+/* Writes one sample for each space-separated word in `words`. The sample is the value that the host
+ * reports under a name that consists of `prefix`, the word and `suffix`. */
 static void put_host_values(const struct scrape *m, const char *label, const char *prefix,
-                            const char *texts)
+                            const char *words, const char *suffix)
 {
-    while (*texts != 0) {
-        const size_t len = strcspn(texts, " ");
+    for (struct bytes rest = bytes_of_str(words); rest.len > 0;) {
+        const struct bytes word = pop_item(&rest, ' ');
         char name[64];
 
-        snprintf(name, sizeof name, "%s%.*s", prefix, (int)len, texts);
-        put_labelled_host_value(m, label, name + strlen(prefix), name);
-        texts += len + (texts[len] != 0);
+        snprintf(name, sizeof name, "%s%.*s%s", prefix, BYTES_ARGS(word), suffix);
+        prometheus_push_label(m->p, label, word);
+        put_host_value(m, name);
+        prometheus_pop_labels(m->p, 0);
     }
 }
 
 /* Writes the CPU time of each thread that the host knows. */
 static void put_thread_times(const struct scrape *m)
 {
-    struct buf value = buf_new(m->s->mem);
+    char name[32];
 
     for (uint32_t i = 0;; i++) {
-        char number[16], name[32];
-
-        snprintf(number, sizeof number, "%u", i);
         snprintf(name, sizeof name, "io_thread_cpu_%u", i);
-        value.len = 0;
-        if (!info_append_host_value(m->s, &value, name)) break;
-        const size_t mark = prometheus_push_label(m->p, "thread", bytes_of_str(number));
-        prometheus_write_sample(m->p, buf_bytes(&value));
-        prometheus_pop_labels(m->p, mark);
-    }
-    buf_free(&value);
-}
-
-/* Writes one sample for each kind of reloadable file, from a value that the host reports under a
- * name such as tls_reload_<suffix>. */
-static void put_reloads(const struct scrape *m, const char *suffix)
-{
-    static const char *const files[] = {"tls", "password", "cluster_secret"};
-    char name[64];
-
-    for (size_t i = 0; i < sizeof files / sizeof files[0]; i++) {
-        snprintf(name, sizeof name, "%s_reload_%s", files[i], suffix);
-        put_labelled_host_value(m, "file", files[i], name);
+        prometheus_push_label(m->p, "thread", bytes_of_str(name + strlen("io_thread_cpu_")));
+        if (!put_host_value(m, name)) return;
+        prometheus_pop_labels(m->p, 0);
     }
 }
 
@@ -447,7 +444,9 @@ static void put_certificate_times(const struct scrape *m, const char *suffix)
 
     for (size_t i = 0; i < sizeof files / sizeof files[0]; i++) {
         snprintf(name, sizeof name, "tls_%s_%s", files[i].file, suffix);
-        put_labelled_host_value(m, "use", files[i].use, name);
+        prometheus_push_label(m->p, "use", bytes_of_str(files[i].use));
+        put_host_value(m, name);
+        prometheus_pop_labels(m->p, 0);
     }
 }
 

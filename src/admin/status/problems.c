@@ -9,6 +9,7 @@
 #include "admin/status/registration_status.h"
 #include "admin/status/status_state.h"
 #include "meta/record.h"
+#include "shard/keyspace_error.h"
 
 /* The alert rules need a scrape at least once a minute. */
 enum { COUNTS_VALID_MS = 90000 };
@@ -17,9 +18,7 @@ enum { COUNTS_VALID_MS = 90000 };
 
 static struct bytes keyspace_of_shard(const void *ctx, int64_t group)
 {
-    const struct meta *m = ctx;
-    const struct meta_shard *shard = meta_shard(m, (struct group_id){(uint32_t)group});
-    const struct meta_keyspace *k = shard == NULL ? NULL : meta_keyspace(m, shard->keyspace);
+    const struct meta_keyspace *k = keyspace_of_group(ctx, (struct group_id){(uint32_t)group});
 
     return k == NULL ? BYTES_OF("") : meta_text_bytes(&k->name);
 }

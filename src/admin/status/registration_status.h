@@ -3,22 +3,14 @@
  * use this server's copy, so they work without a quorum. */
 #pragma once
 
-#include "admin/prometheus.h"
 #include "context/context.h"
 
-enum registration_metric {
-    REGISTRATION_REPORT_AGE,
-    REGISTRATION_HAS_PROBLEM,
-    REGISTRATION_HAS_WARNING,
-    REGISTRATION_HAS_DIFFERENCE,
-    REGISTRATION_IS_UNVERIFIED,
-    REGISTRATION_VERIFIED_TIME,
-    REGISTRATION_RESTORABLE_TIME,
-    REGISTRATION_STANDBY_LAG,
-};
+struct registration;
 
 /* Writes the reply to BACKUP LIST. */
 void registration_list_command(const struct server *s, struct viewer viewer, struct reply *reply);
-/* Writes one sample for each registration that has the metric. */
-void registration_status_write_metric(const struct server *s, struct prometheus *p,
-                                      enum registration_metric metric);
+/* Returns the time since the job's last report. */
+int64_t registration_report_age_ms(const struct server *s, const struct registration *r);
+/* Returns the age of the job's cut at its last report, or -1 without a cut. The cut of a stopped
+ * job no longer advances, so its lag grows with the time. */
+int64_t registration_lag_ms(const struct server *s, const struct registration *r);

@@ -100,20 +100,16 @@ static bool handle_report_message(struct server *s, const struct peer_message *m
     if (!report_decode(message->body, &r)) return false;
     if (r.kind == REPORT_EVENTS || r.kind == REPORT_GET_HISTORY || r.kind == REPORT_HISTORY) {
         event_exchange_handle_message(s, message->from, &r);
-        return true;
-    }
-    if (r.kind == REPORT_GET_SPACE || r.kind == REPORT_SPACE) {
+    } else if (r.kind == REPORT_GET_SPACE || r.kind == REPORT_SPACE) {
         space_check_handle_message(s, message->from, &r);
-        return true;
-    }
-    if (r.kind == REPORT_CHECK_DATA || r.kind == REPORT_DATA_CHECKED) {
+    } else if (r.kind == REPORT_CHECK_DATA || r.kind == REPORT_DATA_CHECKED) {
         data_check_handle_message(s, message->from, &r);
-        return true;
+    } else {
+        if (r.kind == REPORT_GET_STATUS) status_encode_server_stats(s, &records);
+        if (r.kind == REPORT_GET_ACTIVITY) warnings_encode_activity(s, &r, &records);
+        if (r.kind == REPORT_GET_ACTIVITY) preview_encode_observations(s, &r, &records);
+        report_on_message(s, message->from, &r, buf_bytes(&records));
     }
-    if (r.kind == REPORT_GET_STATUS) status_encode_server_stats(s, &records);
-    if (r.kind == REPORT_GET_ACTIVITY) warnings_encode_activity(s, &r, &records);
-    if (r.kind == REPORT_GET_ACTIVITY) preview_encode_observations(s, &r, &records);
-    report_on_message(s, message->from, &r, buf_bytes(&records));
     buf_free(&records);
     return true;
 }

@@ -6,19 +6,20 @@
  * its own. The only bytes that are copied as they are come from the "info" object, after
  * json_is_printable_object() has accepted them. */
 #include <stdio.h>
-#include <string.h>
 
 #include "admin/admin.h"
 #include "admin/health/threshold.h"
-#include "admin/status/reshard_status.h"
 #include "admin/status/status_state.h"
 #include "base/json.h"
 #include "base/stats/histogram.h"
+#include "base/text.h"
 #include "context/redact.h"
 #include "context/shell_command.h"
 #include "context/users.h"
+#include "controller/reshard/report.h"
 #include "data/json/text/value.h"
 #include "meta/record.h"
+#include "meta/reshard.h"
 #include "peer/links.h"
 #include "peer/probe.h"
 
@@ -43,8 +44,7 @@ void status_set_advice(struct server *s, const char *advice, struct verdict *v)
     struct buf text = buf_new(s->mem);
 
     remedy_append_advice(s, READER_DASHBOARD, advice, &text);
-    buf_put_u8(&text, 0);
-    snprintf(v->help, sizeof v->help, "%s", (const char *)text.at);
+    copy_to_str(v->help, sizeof v->help, buf_bytes(&text));
     buf_free(&text);
 }
 
@@ -269,6 +269,36 @@ static void put_capped_list(struct buf *out, const char *name, const struct buf 
     buf_putf(out, "],\"%s_omitted\":%u", name, total > listed ? total - listed : 0);
 }
 
+/* Appends the field "resharding", which is null while no resharding runs. */
+static void put_resharding(const struct server *s, struct buf *out)
+{
+    const struct meta_reshard *r = &s->meta.reshard;
+    const struct meta_keyspace *source = meta_keyspace(&s->meta, r->source);
+
+    if (r->phase == RESHARD_IDLE || source == NULL) {
+        json_add_str(out, "resharding", NULL);
+        return;
+    }
+    const struct reshard_progress progress = reshard_get_progress(s);
+    json_open(out, "resharding", '{');
+    json_add_str(out, "keyspace", s->meta.planned.name.at);
+    json_add_str(out, "source", source->name.at);
+    json_add_uint(out, "shards", r->destinations.n);
+    json_add_str(out, "mode",
+                 meta_reshard_changes_mode(&s->meta) ? policy_mode_name(s->meta.planned.policy.mode)
+                                                     : NULL);
+    json_add_str(out, "waiting_for",
+                 progress.awaited.v != 0 ? meta_server_name(&s->meta, progress.awaited) : NULL);
+    json_add_str(out, "phase", reshard_phase_name(r->phase));
+    json_add_uint(out, "progress", progress.percent);
+    json_add_uint(out, "sent_bytes", progress.bytes_sent);
+    json_add_uint(out, "lag_bytes", progress.lag_bytes);
+    json_add_uint(out, "attempt", r->attempt);
+    json_add_str(out, "last_failure",
+                 r->failure == RESHARD_FAILURE_NONE ? NULL : reshard_failure_text(r->failure));
+    json_close(out, '}');
+}
+
 /* Appends the fields from the end of the "servers" array that all viewers share. */
 static void put_shared_fields(const struct server *s, const struct diagnosis *d,
                               const struct status_lists *lists, struct buf *out)
@@ -277,7 +307,7 @@ static void put_shared_fields(const struct server *s, const struct diagnosis *d,
     put_capped_list(out, "keyspaces", &lists->keyspaces, lists->n_keyspaces,
                     s->meta.n_keyspaces + s->meta.has_cluster);
     put_capped_list(out, "shards", &lists->shards, lists->n_shards, s->meta.n_shards);
-    reshard_status_write_json(s, out);
+    put_resharding(s, out);
     diagnosis_put_json(d, out);
 }
 

@@ -18,7 +18,7 @@ enum {
 
 /* ---- the policy ---- */
 
-/* Appends the options from KEYSPACE INFO as an object, so that the two cannot differ. */
+/* Appends the fields of KEYSPACE INFO to an object, so that the two cannot differ. */
 static void put_policy(struct server *s, const struct meta_keyspace *k, struct buf *out)
 {
     const struct bytes args[] = {BYTES_OF("KEYSPACE"), BYTES_OF("INFO"), meta_text_bytes(&k->name)};
@@ -28,21 +28,17 @@ static void put_policy(struct server *s, const struct meta_keyspace *k, struct b
 
     meta_eval_keyspace_command(&s->meta, NULL, args, 3, NULL, &(struct reply){&resp, 2});
     struct cursor in = cursor_of(buf_bytes(&resp));
-    json_open(out, "policy", '{');
     const bool is_map = reply_read_header(&in, '*', &number);
     while (is_map && reply_read_bulk(&in, &name)) {
         json_add_text(out, NULL, name);
         buf_put_u8(out, ':');
         if (reply_read_bulk(&in, &text))
-            json_put_text(
-                out,
-                (struct bytes){text.at, text.len < POLICY_TEXT_MAX ? text.len : POLICY_TEXT_MAX});
+            json_put_text(out, (struct bytes){text.at, min_u64(text.len, POLICY_TEXT_MAX)});
         else if (reply_read_header(&in, ':', &number))
             json_add_int(out, NULL, number);
         else
             json_add_null(out, NULL);
     }
-    json_close(out, '}');
     buf_free(&resp);
 }
 
@@ -96,12 +92,9 @@ static void put_guarantee(struct server *s, const struct meta_keyspace *k, struc
              synced ? "on %u disk%s before OK" : "in the memory of %u server%s before OK", acks,
              acks == 1 ? "" : "s");
     json_add_str(out, "mode", policy_mode_name(p.mode));
-    if (k != NULL) {
-        put_policy(s, k, out);
-    } else {
-        json_open(out, "policy", '{');
-        json_close(out, '}');
-    }
+    json_open(out, "policy", '{');
+    if (k != NULL) put_policy(s, k, out);
+    json_close(out, '}');
     json_add_str(out, "guarantee", text);
     json_add_str(out, "crash_loses", describe_crash_loss(&p, replicas, acks, synced));
     json_add_uint(out, "replicas", replicas);
@@ -247,8 +240,7 @@ static void put_shard_problem(const struct keyspace_view *v, const struct meta_s
         else if (h->row == NULL)
             buf_putf(out, "%s has not created its replica yet", name);
         else if (h->row->problem.len > 0)
-            buf_putf(out, "%s reports: %.*s", name, (int)h->row->problem.len,
-                     (const char *)h->row->problem.at);
+            buf_putf(out, "%s reports: %.*s", name, BYTES_ARGS(h->row->problem));
         else if (h->lag >= THRESHOLD_replica_lag_entries)
             buf_putf(out, "%s lags by %llu log entries", name, (unsigned long long)h->lag);
     }

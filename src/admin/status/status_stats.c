@@ -4,7 +4,6 @@
  * itself as it receives from the others. */
 #include <string.h>
 
-#include "admin/admin.h"
 #include "admin/health/availability.h"
 #include "admin/info.h"
 #include "admin/status/status_state.h"
@@ -139,7 +138,7 @@ static void put_conflicts(struct server *s, struct buf *out)
         if (!meta_shard_has_capability(&s->meta, s->meta.shards[i], CAPABILITY_MERGES_WRITES))
             continue;
         struct recent_conflict c = {.group = s->meta.shards[i]->group};
-        const struct shard *replica = group_state_replica(server_group_state_find(s, c.group));
+        const struct shard *replica = server_find_replica(s, c.group);
         for (uint32_t k = 0; replica != NULL && shard_conflict_at(replica, k, &c.conflict); k++)
             if (!insert_conflict(all, &n, &c)) break;
     }

@@ -6,12 +6,12 @@
  * the names and states that this file saw last. That also works when a snapshot replaces
  * the metadata. */
 #include <stdio.h>
-#include <string.h>
 
 #include "admin/admin.h"
 #include "admin/status/status_state.h"
 #include "base/hash.h"
 #include "base/json.h"
+#include "base/minmax.h"
 #include "meta/record.h"
 #include "meta/region_option.h"
 #include "meta/reshard.h"
@@ -153,8 +153,7 @@ void timeline_log_meta_changes(struct server *s)
 static void start_event_logging(struct server *s)
 {
     struct status_state *status = s->admin->status;
-    const struct shard *meta = group_state_replica(
-        server_group_state_find(s, (struct group_id){META_GROUP}));
+    const struct shard *meta = server_find_replica(s, (struct group_id){META_GROUP});
     const struct raft_info info = meta == NULL ? (struct raft_info){0} : shard_raft_status(meta);
     const bool is_current = info.leader.v != 0 && info.applied.v >= info.leader_last.v &&
                             info.applied.v == info.last.v;
@@ -266,19 +265,9 @@ static struct won_elections *get_won_elections(struct timeline *t, struct server
 
     for (size_t i = 0; i < t->elections.len / sizeof *all; i++)
         if (all[i].leader.v == leader.v) return &all[i];
-    struct won_elections *added = (struct won_elections *)(void *)buf_extend(&t->elections,
-                                                                             sizeof *added);
+    struct won_elections *added = (void *)buf_extend(&t->elections, sizeof *added);
     *added = (struct won_elections){.leader = leader};
     return added;
-}
-
-/* Returns for how long elections are collected into one event. Every server receives
- * every event, so the time grows with the cluster, which limits the total rate. */
-static uint64_t election_batch_ms(const struct server *s)
-{
-    const uint64_t ms = (uint64_t)s->meta.n_servers * ELECTIONS_MS_PER_SERVER;
-
-    return ms > ELECTIONS_MS ? ms : ELECTIONS_MS;
 }
 
 void status_on_leader_elected(struct server *s, struct group_id group, struct server_id leader)
@@ -297,7 +286,10 @@ void status_on_leader_elected(struct server *s, struct group_id group, struct se
         return;
     if (t->elections.len == 0) {
         t->elected_at = s->wall;
-        t->elections_log_at.ns = s->now.ns + election_batch_ms(s) * NS_PER_MS;
+        /* Every server receives every event, so a larger cluster collects for longer. */
+        const uint64_t batch_ms = max_u64(s->meta.n_servers * ELECTIONS_MS_PER_SERVER,
+                                          ELECTIONS_MS);
+        t->elections_log_at.ns = s->now.ns + batch_ms * NS_PER_MS;
     }
     struct won_elections *e = get_won_elections(t, leader);
     if (group.v == META_GROUP) {
@@ -380,15 +372,15 @@ void timeline_tick(struct server *s)
 void timeline_free(struct server *s)
 {
     struct status_state *status = s->admin->status;
-    uint64_t at = 0, id;
-    void *entry;
+    struct status_member *m;
+    struct known_keyspace *k;
 
-    while (hmap_next(&s->admin->members, &at, &id, &entry)) {
-        buf_free(&((struct status_member *)entry)->profile);
-        mem_free(s->mem, entry, sizeof(struct status_member));
+    for (uint64_t at = 0; (m = hmap_next_value(&s->admin->members, &at)) != NULL;) {
+        buf_free(&m->profile);
+        mem_free(s->mem, m, sizeof *m);
     }
-    for (at = 0; hmap_next(&status->timeline.keyspaces, &at, &id, &entry);)
-        mem_free(s->mem, entry, sizeof(struct known_keyspace));
+    for (uint64_t at = 0; (k = hmap_next_value(&status->timeline.keyspaces, &at)) != NULL;)
+        mem_free(s->mem, k, sizeof *k);
     hmap_free(&s->admin->members);
     hmap_free(&status->timeline.keyspaces);
     buf_free(&status->timeline.elections);

@@ -25,14 +25,6 @@ static struct bytes info_field_text(struct bytes text, const char *field)
     return BYTES_OF("");
 }
 
-/* Returns the number that info_field_text() finds, or -1. */
-static int64_t info_field_number(struct bytes text, const char *field)
-{
-    int64_t v;
-
-    return parse_i64(info_field_text(text, field), &v) ? v : -1;
-}
-
 struct bytes server_info_text(const struct snapshot_server *s, const char *field)
 {
     return info_field_text(value_text(s->info.reply), field);
@@ -40,13 +32,17 @@ struct bytes server_info_text(const struct snapshot_server *s, const char *field
 
 int64_t server_info_number(const struct snapshot_server *s, const char *field)
 {
-    return info_field_number(value_text(s->info.reply), field);
+    int64_t v;
+
+    return parse_i64(server_info_text(s, field), &v) ? v : -1;
 }
 
 int64_t cluster_snapshot_feature_level(const struct cluster_snapshot *snap)
 {
-    return max_i64(info_field_number(value_text(snap->cluster_info.reply), "cluster_feature_level"),
-                   0);
+    const struct bytes info = value_text(snap->cluster_info.reply);
+    int64_t v;
+
+    return parse_i64(info_field_text(info, "cluster_feature_level"), &v) ? max_i64(v, 0) : 0;
 }
 
 /* ---- querying the connected server ---- */
@@ -82,7 +78,7 @@ static bool fetch_keyspace_infos(struct cluster_snapshot *snap, struct cluster_l
         const struct bytes name = value_text(value_array_at(snap->keyspace_list.reply, i));
         char text[CONFIG_NAME_MAX + 1];
 
-        snprintf(text, sizeof text, "%.*s", (int)name.len, (const char *)name.at);
+        snprintf(text, sizeof text, "%.*s", BYTES_ARGS(name));
         const char *const args[] = {"KEYSPACE", "INFO", text};
         if (fetch_reply(link, 3, args, &snap->keyspace_infos[snap->n_keyspaces]))
             snap->n_keyspaces++;
@@ -138,8 +134,7 @@ static struct owned_reply query_server_directly(struct snapshot_server *s,
         if (replied && reply->kind != VALUE_ERROR)
             resp_client_take_reply(&c, &owned);
         else if (replied && has_error_code(reply, "NOPERM"))
-            snprintf(s->access_error, sizeof s->access_error, "%.*s", (int)reply->text.len,
-                     (const char *)reply->text.at);
+            snprintf(s->access_error, sizeof s->access_error, "%.*s", BYTES_ARGS(reply->text));
     }
     if (c.is_denied) snprintf(s->access_error, sizeof s->access_error, "%s", c.error);
     resp_client_close(&c);
@@ -173,8 +168,8 @@ struct snapshot_server *cluster_snapshot_find_server(const struct cluster_snapsh
     return NULL;
 }
 
-/* Counts the shards and those that each server leads, and detects hung servers. Every server has a
- * replica of the meta shard, so a server that did not report on that replica counts as
+/* Counts the shards and those that each server leads, and detects hung servers. Every
+ * server has a replica of the meta shard, so a server that did not report on that replica counts as
  * disconnected, even if its peer connection is open.
  *
  * The comparison depends on the text that missing_row_reason() in admin/replica_list.c
@@ -334,10 +329,10 @@ bool cluster_snapshot_fetch(struct cluster_snapshot *snap, struct cluster_link *
 
 void cluster_snapshot_free(struct cluster_snapshot *snap)
 {
-    for (uint32_t i = 0; i < snap->n_servers; i++)
+    for (uint32_t i = 0; i < snap->n_servers; i++) {
         owned_reply_free(&snap->servers[i].info);
-    for (uint32_t i = 0; i < snap->n_servers; i++)
         owned_reply_free(&snap->servers[i].own_shard_list);
+    }
     site_backlogs_free(&snap->sites);
     diagnosis_free(&snap->diagnosis);
     for (uint32_t i = 0; i < snap->n_keyspaces; i++)

@@ -87,7 +87,7 @@ static void print_servers_without_info(FILE *out, const struct cluster_snapshot 
                                     ? "no load figures for "
                                     : "no load figures, because the client address is "
                                       "unreachable from here or needs a password: ",
-                                (int)s->name.len, (const char *)s->name.at);
+                                BYTES_ARGS(s->name));
     }
     if (len == 0) return;
     if (access_error[0] != 0 && len < sizeof text)

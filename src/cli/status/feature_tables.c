@@ -167,8 +167,7 @@ static void add_region_row(struct cell_table *t, const struct cluster_snapshot *
             if (is_writable && row_get_integer(region, "down") != 1 &&
                 (row_is(region, "if_lost", loss_columns[i].outcome) ||
                  row_is(region, "if_lost", loss_columns[i].other_outcome)))
-                buf_putf(&list, "%s%.*s", list.len > 0 ? "," : "", (int)name.len,
-                         (const char *)name.at);
+                buf_putf(&list, "%s%.*s", list.len > 0 ? "," : "", BYTES_ARGS(name));
         }
         cell_text(t, loss_columns[i].header, loss_columns[i].flags, buf_bytes(&list));
         buf_free(&list);

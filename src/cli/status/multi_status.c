@@ -157,7 +157,7 @@ static void append_conflict_version(struct buf *out, const struct resp_value *ve
         buf_putf(out, "deleted");
     else
         append_display_text(out, value->text);
-    buf_putf(out, " (%.*s)", (int)site.len, (const char *)site.at);
+    buf_putf(out, " (%.*s)", BYTES_ARGS(site));
 }
 
 static void add_conflict_row(struct cell_table *t, struct buf *text,

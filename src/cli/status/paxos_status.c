@@ -43,7 +43,7 @@ static void add_acceptor_row(struct cell_table *t, const struct acceptor_summary
     FOR_EACH_ROW (name, a->reaches)
         if (len < sizeof names)
             len += (size_t)snprintf(names + len, sizeof names - len, "%s%.*s", len > 0 ? ", " : "",
-                                    (int)name->text.len, (const char *)name->text.at);
+                                    BYTES_ARGS(name->text));
     if (a->writes > 0)
         snprintf(trips, sizeof trips, "%.2f", (double)a->round_trips / (double)a->writes);
     cell_text(t, "SERVER", 0, a->server);

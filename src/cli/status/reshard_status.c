@@ -3,7 +3,6 @@
 #include "cli/status/reshard_status.h"
 
 #include "base/utf8.h"
-#include "libclient/output/units.h"
 
 bool reshard_format_progress(const struct resp_value *info, char text[RESHARD_TEXT_MAX])
 {
@@ -19,7 +18,7 @@ bool reshard_format_progress(const struct resp_value *info, char text[RESHARD_TE
         snprintf(text, RESHARD_TEXT_MAX, "cutting over");
     else if (awaited.len > 0)
         snprintf(text, RESHARD_TEXT_MAX, "%lld %% copied, waiting for server %.*s", percent,
-                 (int)awaited.len, (const char *)awaited.at);
+                 BYTES_ARGS(awaited));
     else
         snprintf(text, RESHARD_TEXT_MAX, "%lld %% copied, %s of new writes pending", percent,
                  format_human_size((uint64_t)row_get_integer(info, "reshard_lag_bytes"), lag));
@@ -36,17 +35,16 @@ static void print_resharding(FILE *out, const struct resp_value *info, const cha
 
     fputc('\n', out);
     if (mode.len > 0)
-        snprintf(text, sizeof text, "changing %.*s to MODE %.*s: %s", (int)name.len,
-                 (const char *)name.at, (int)mode.len, (const char *)mode.at, progress);
+        snprintf(text, sizeof text, "changing %.*s to MODE %.*s: %s", BYTES_ARGS(name),
+                 BYTES_ARGS(mode), progress);
     else
-        snprintf(text, sizeof text, "resharding %.*s into %lld new shard%s: %s", (int)name.len,
-                 (const char *)name.at, shards, shards == 1 ? "" : "s", progress);
+        snprintf(text, sizeof text, "resharding %.*s into %lld new shard%s: %s", BYTES_ARGS(name),
+                 shards, shards == 1 ? "" : "s", progress);
     print_wrapped(out, terminal_width(), 2, text);
     fputc('\n', out);
     if (failure.len == 0) return;
     snprintf(text, sizeof text, "  attempt %lld; the previous attempt ended because %.*s",
-             (long long)row_get_integer(info, "reshard_attempt"), (int)failure.len,
-             (const char *)failure.at);
+             (long long)row_get_integer(info, "reshard_attempt"), BYTES_ARGS(failure));
     print_wrapped(out, terminal_width(), 2, text);
     fputc('\n', out);
 }
@@ -59,8 +57,8 @@ void reshard_format_cancellation(const struct resp_value *info, char text[STATUS
     const int len = (int)utf8_escape(&rest, key, sizeof key);
 
     snprintf(text, STATUS_TEXT_MAX, "%s%.*s%s%.*s%s%s", cause.len > 0 ? ", because " : "",
-             (int)cause.len, (const char *)cause.at, len > 0 ? " ('" : "", len, key,
-             rest.len > 0 ? "..." : "", len > 0 ? "')" : "");
+             BYTES_ARGS(cause), len > 0 ? " ('" : "", len, key, rest.len > 0 ? "..." : "",
+             len > 0 ? "')" : "");
 }
 
 static void print_cancellation(FILE *out, const struct resp_value *info)
@@ -69,8 +67,8 @@ static void print_cancellation(FILE *out, const struct resp_value *info)
     char cause[STATUS_TEXT_MAX], text[2 * STATUS_TEXT_MAX];
 
     reshard_format_cancellation(info, cause);
-    snprintf(text, sizeof text, "the last resharding of %.*s was cancelled%s", (int)name.len,
-             (const char *)name.at, cause);
+    snprintf(text, sizeof text, "the last resharding of %.*s was cancelled%s", BYTES_ARGS(name),
+             cause);
     fputc('\n', out);
     print_wrapped(out, terminal_width(), 2, text);
     fputc('\n', out);

@@ -106,8 +106,7 @@ static const char *adapt_advice(const char *advice, char out[STATUS_TEXT_MAX])
     const size_t len = health_find_advice_command(advice);
     const struct bytes command = hints_adapt_command(bytes_of_str(advice + len));
 
-    snprintf(out, STATUS_TEXT_MAX, "%.*s%.*s", (int)len, advice, (int)command.len,
-             (const char *)command.at);
+    snprintf(out, STATUS_TEXT_MAX, "%.*s%.*s", (int)len, advice, BYTES_ARGS(command));
     return out;
 }
 
@@ -163,8 +162,7 @@ static const char *dashboard_url(const struct cluster_snapshot *snap, char url[S
         const bool is_queried = bytes_equal(s->name, snap->diagnosis.queried);
         if (http.len > 0 && s->connected && (url[0] == 0 || is_queried))
             snprintf(url, STATUS_TEXT_MAX, "%s%.*s/",
-                     memchr(http.at, '/', http.len) != NULL ? "" : "http://", (int)http.len,
-                     (const char *)http.at);
+                     memchr(http.at, '/', http.len) != NULL ? "" : "http://", BYTES_ARGS(http));
     }
     return url;
 }

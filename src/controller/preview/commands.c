@@ -19,11 +19,6 @@ static struct consequence fails(const char *reason)
     return (struct consequence){"fails", reason};
 }
 
-static struct consequence may_fail(const char *reason)
-{
-    return (struct consequence){"may fail", reason};
-}
-
 static struct consequence may_succeed_twice(const char *reason)
 {
     return (struct consequence){"may succeed twice", reason};
@@ -83,7 +78,8 @@ static struct consequence consequence_of_key_layout(enum usage_kind kind, const 
     if (p->shards == 1) return (struct consequence){NULL, NULL};
     return kind == USAGE_SEVERAL_SHARDS
                ? fails("the keys are in several shards; use a hash tag, or SHARDS 1")
-               : may_fail("the keys can be in several shards; use a hash tag, or SHARDS 1");
+               : (struct consequence){
+                     "may fail", "the keys can be in several shards; use a hash tag, or SHARDS 1"};
 }
 
 static struct consequence consequence_of_use(const struct command *c, enum usage_kind kind,
@@ -192,10 +188,8 @@ void preview_reply_commands(struct server *s, const struct gather *g, const stru
     reply_array(reply, n);
     for (size_t i = 0; i < n; i++) {
         reply_map(reply, 5);
-        reply_bulk_str(reply, "command");
-        reply_bulk(reply, all[i].use.command);
-        reply_bulk_str(reply, "script");
-        reply_bulk(reply, all[i].use.script);
+        reply_map_field_bytes(reply, "command", all[i].use.command);
+        reply_map_field_bytes(reply, "script", all[i].use.script);
         reply_map_field_uint(reply, "calls", all[i].use.count);
         reply_map_field_str(reply, "result", all[i].consequence.result);
         reply_map_field_str(reply, "reason", all[i].consequence.reason);

@@ -125,8 +125,7 @@ void preview_reply_latency(struct server *s, const struct gather *g,
     reply_array(reply, n);
     for (uint32_t i = 0; i < n; i++) {
         reply_map(reply, 3);
-        reply_bulk_str(reply, "region");
-        reply_bulk(reply, regions[i]);
+        reply_map_field_bytes(reply, "region", regions[i]);
         reply_map_field_int(reply, "before_us",
                             region_write_us(&s->meta, &times, before, regions[i]));
         reply_map_field_int(reply, "after_us",

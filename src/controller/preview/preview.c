@@ -44,12 +44,6 @@ void preview_encode_observations(struct server *s, const struct report *request,
 
 /* ---- the reply ---- */
 
-static void reply_text_field(struct reply *reply, const char *name, struct bytes text)
-{
-    reply_bulk_str(reply, name);
-    reply_bulk(reply, text);
-}
-
 static struct preview_layout layout_of(const struct policy *policy, const struct buf *shards)
 {
     return (struct preview_layout){policy, (const struct meta_shard *)(const void *)shards->at,
@@ -63,10 +57,10 @@ static void reply_guarantees(struct mem *mem, const struct preview_layout *l, st
     reply_map(reply, 4);
     reply_map_field_str(reply, "mode", policy_mode_name(l->policy->mode));
     policy_print(&text, l->policy);
-    reply_text_field(reply, "options", buf_bytes(&text));
+    reply_map_field_bytes(reply, "options", buf_bytes(&text));
     text.len = 0;
     preview_describe_writes(l->policy, l->shards[0].n_voters, &text);
-    reply_text_field(reply, "writes", buf_bytes(&text));
+    reply_map_field_bytes(reply, "writes", buf_bytes(&text));
     reply_map_field_str(reply, "reads", preview_describe_reads(l->policy));
     buf_free(&text);
 }
@@ -138,7 +132,7 @@ static void reply_preview(struct server *s, const struct preview *p, struct repl
 
     reply_map(reply, 11);
     reply_map_field_str(reply, "keyspace", p->name.at);
-    reply_text_field(reply, "error", refusal);
+    reply_map_field_bytes(reply, "error", refusal);
     reply_map_field_uint(reply, "copies_keys", reshard_is_needed(&p->before, &p->after));
     reply_bulk_str(reply, "before");
     reply_guarantees(s->mem, &before, reply);

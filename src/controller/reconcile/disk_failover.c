@@ -123,7 +123,7 @@ static void transfer_to_better_disk(struct server *s, struct group_state *gs,
 static bool can_replica_serve(const struct server *s, const struct group_state *gs,
                               const struct meta_shard *record, struct server_id id)
 {
-    return is_reachable(s, id) && server_ids_contain(record->voters, record->n_voters, id) &&
+    return is_reachable(s, id) && meta_shard_has_voter(record, id) &&
            (record->settled || server_ids_contain(record->old, record->n_old, id)) &&
            integrity_replica_state(s, gs, id) <= INTEGRITY_DISPUTED;
 }

@@ -28,7 +28,8 @@
  * voters in the new home region. */
 enum { WAIT_TIMEOUTS = 4 };
 
-const struct meta_server *failover_find_server(const struct server *s, struct bytes text)
+/* Returns the server whose name or numeric id is `text`, or NULL. */
+static const struct meta_server *failover_find_server(const struct server *s, struct bytes text)
 {
     const struct meta_server *named = meta_server_by_name(&s->meta, text);
     int64_t id;
@@ -36,13 +37,6 @@ const struct meta_server *failover_find_server(const struct server *s, struct by
     if (named != NULL) return named;
     if (!parse_i64(text, &id) || id < 1 || id > UINT32_MAX) return NULL;
     return meta_server(&s->meta, (struct server_id){(uint32_t)id});
-}
-
-static bool is_voter(const struct meta_shard *shard, struct server_id id)
-{
-    for (uint32_t i = 0; i < shard->n_voters; i++)
-        if (shard->voters[i].v == id.v) return true;
-    return false;
 }
 
 struct failover_options {
@@ -99,19 +93,19 @@ static bool check_can_lead_all_shards(struct server *s, struct client_ctx *c,
     for (uint32_t i = 0; (shard = meta_keyspace_shard_at(&s->meta, keyspace->id, i)) != NULL; i++) {
         const bool avoided = disk_failover_should_not_lead(
             s, server_group_state_ensure(s, shard->group), to);
-        if (to.v == 0 ? shard->n_voters > 1 : is_voter(shard, to) && !avoided) continue;
-        struct reply r = immediate_reply_begin(c);
+        if (to.v == 0 ? shard->n_voters > 1 : meta_shard_has_voter(shard, to) && !avoided) continue;
         if (to.v == 0)
-            reply_errorf(&r, "ERR shard %u has only one voter, so leadership cannot be transferred",
-                         shard->group.v);
+            client_reply_errorf(
+                s, c, "ERR shard %u has only one voter, so leadership cannot be transferred",
+                shard->group.v);
         else if (avoided)
-            reply_errorf(&r, "ERR server '%s' cannot lead: its disk is full or does not respond",
-                         meta_server_name(&s->meta, to));
+            client_reply_errorf(s, c,
+                                "ERR server '%s' cannot lead: its disk is full or does not respond",
+                                meta_server_name(&s->meta, to));
         else
-            reply_errorf(&r,
-                         "ERR server '%s' is not a voter of shard %u; SHARD LIST shows the voters",
-                         meta_server(&s->meta, to)->name.at, shard->group.v);
-        immediate_reply_end(s, c);
+            client_reply_errorf(
+                s, c, "ERR server '%s' is not a voter of shard %u; SHARD LIST shows the voters",
+                meta_server(&s->meta, to)->name.at, shard->group.v);
         return false;
     }
     return true;
@@ -271,17 +265,15 @@ static bool region_failover_step(struct server *s, struct task *t)
 }
 
 static void start_region_failover(struct server *s, struct client_ctx *c,
-                                  const struct meta_keyspace *keyspace, struct bytes region)
+                                  const struct meta_command *command)
 {
     static const struct task_kind kind = {.size = sizeof(struct failover_task),
                                           .step = region_failover_step,
                                           .on_timeout = on_region_failover_timeout};
-    const struct meta_command command = {
-        .kind = META_COMMAND_HOME, .keyspace = keyspace->id, .region = region};
     struct failover_task *f = task_new(s, c, &kind);
 
-    f->keyspace = keyspace->id;
-    task_submit_request(s, &f->task, request_new_meta_command(s, c->resp, &command));
+    f->keyspace = command->keyspace;
+    task_submit_request(s, &f->task, request_new_meta_command(s, c->resp, command));
     task_start(s, &f->task);
 }
 
@@ -295,12 +287,10 @@ static bool check_region_may_lead(struct server *s, struct client_ctx *c,
     if (to.v == 0 || p->n_regions == 0 ||
         regions_row_can_vote(p, regions_find_row(p, meta_server_region(&s->meta, to))))
         return true;
-    struct reply r = immediate_reply_begin(c);
-    reply_errorf(&r,
-                 "ERR server '%s' is not in the home region '%s' of the keyspace; use "
-                 "FAILOVER ... TO REGION",
-                 meta_server_name(&s->meta, to), p->regions[0].name);
-    immediate_reply_end(s, c);
+    client_reply_errorf(s, c,
+                        "ERR server '%s' is not in the home region '%s' of the keyspace; use "
+                        "FAILOVER ... TO REGION",
+                        meta_server_name(&s->meta, to), p->regions[0].name);
     return false;
 }
 
@@ -328,16 +318,20 @@ void failover_run_command(struct server *s, struct client_ctx *c, const struct b
     }
     check(keyspace != NULL);
     if (o.region.len > 0) {
-        (o.force ? forced_failover_to_region : start_region_failover)(s, c, keyspace, o.region);
+        const struct meta_command home = {.kind = META_COMMAND_HOME,
+                                          .keyspace = keyspace->id,
+                                          .force = o.force,
+                                          .region = o.region};
+        (o.force ? forced_failover_start : start_region_failover)(s, c, &home);
         return;
     }
     if (!check_region_may_lead(s, c, keyspace, to)) return;
-    if (o.force) {
-        forced_failover_start(s, c, keyspace, to);
-        return;
-    }
-    if (policy_has_single_voter(&keyspace->policy) && to.v != 0) {
-        forced_failover_move_voter(s, c, keyspace, to);
+    if (o.force || (policy_has_single_voter(&keyspace->policy) && to.v != 0)) {
+        const struct meta_command command = {.kind = o.force ? META_COMMAND_FORCE
+                                                             : META_COMMAND_MOVE,
+                                             .keyspace = keyspace->id,
+                                             .server = to};
+        forced_failover_start(s, c, &command);
         return;
     }
     if (!check_can_lead_all_shards(s, c, keyspace, to)) return;

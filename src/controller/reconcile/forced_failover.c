@@ -217,13 +217,10 @@ bool forced_failover_choose_leader(struct server *s, struct meta_change *change)
         const struct meta_shard *shard = s->meta.shards[i];
         if (shard->forced_failover != FORCED_FAILOVER_FENCED) continue;
         const struct group_state *gs = server_group_state_find(s, shard->group);
-        if (gs == NULL || gs->controller->force_reports == NULL ||
-            gs->controller->force_reports->epoch != shard->epoch)
-            continue;
-        if (!can_choose_new_leader(s, shard, gs->controller->force_reports)) continue;
-        if (meta_choose_failover_leader(&s->meta, shard->group, shard->epoch,
-                                        gs->controller->force_reports->reports,
-                                        gs->controller->force_reports->n_reports, change))
+        const struct force_reports *r = gs != NULL ? gs->controller->force_reports : NULL;
+        if (r == NULL || r->epoch != shard->epoch || !can_choose_new_leader(s, shard, r)) continue;
+        if (meta_choose_failover_leader(&s->meta, shard->group, shard->epoch, r->reports,
+                                        r->n_reports, change))
             return true;
     }
     return false;
@@ -305,82 +302,33 @@ static void on_force_task_timeout(struct server *s, struct task *t)
                      : "");
 }
 
-static void start_force_task(struct server *s, struct client_ctx *c,
-                             const struct meta_command *command)
+void forced_failover_start(struct server *s, struct client_ctx *c,
+                           const struct meta_command *command)
 {
     static const struct task_kind kind = {.size = sizeof(struct force_task),
                                           .step = force_task_step,
                                           .on_timeout = on_force_task_timeout};
+    const struct meta_shard *shard;
+
+    for (uint32_t i = 0; (shard = meta_keyspace_shard_at(&s->meta, command->keyspace, i)) != NULL;
+         i++) {
+        if (command->server.v == 0 || meta_shard_has_member(shard, command->server)) continue;
+        client_reply_errorf(
+            s, c, "ERR server '%.64s' has no replica of shard %u; SHARD LIST shows the replicas",
+            meta_server_name(&s->meta, command->server), shard->group.v);
+        return;
+    }
+    /* Each initial voter creates its Raft group independently from the metadata, so the voters
+     * must not change before the group has started. */
+    if (command->kind == META_COMMAND_MOVE &&
+        meta_has_unstarted_shard(&s->meta, command->keyspace)) {
+        client_reply_error(s, c, "ERR a shard of the keyspace has not started yet; try again");
+        return;
+    }
     struct force_task *task = task_new(s, c, &kind);
 
     task->keyspace = command->keyspace;
     task->moves_voter = command->kind == META_COMMAND_MOVE;
     task_submit_request(s, &task->task, request_new_meta_command(s, c->resp, command));
     task_start(s, &task->task);
-}
-
-static const struct meta_shard *find_shard_without_replica(const struct server *s,
-                                                           const struct meta_keyspace *k,
-                                                           struct server_id id)
-{
-    const struct meta_shard *shard;
-
-    for (uint32_t i = 0; (shard = meta_keyspace_shard_at(&s->meta, k->id, i)) != NULL; i++)
-        if (id.v != 0 && !meta_shard_has_member(shard, id)) return shard;
-    return NULL;
-}
-
-static bool check_has_all_replicas(struct server *s, struct client_ctx *c,
-                                   const struct meta_keyspace *keyspace, struct server_id to)
-{
-    const struct meta_shard *shard = find_shard_without_replica(s, keyspace, to);
-    char text[160];
-
-    if (shard == NULL) return true;
-    snprintf(text, sizeof text,
-             "ERR server '%.64s' has no replica of shard %u; SHARD LIST shows the replicas",
-             meta_server(&s->meta, to)->name.at, shard->group.v);
-    client_reply_error(s, c, text);
-    return false;
-}
-
-/* Returns whether the Raft groups of all shards of the keyspace are known to have
- * started, and replies with an error if not. Each initial voter creates its group
- * independently from the metadata, so the voters must not change before the group has
- * started. */
-static bool check_shards_started(struct server *s, struct client_ctx *c,
-                                 const struct meta_keyspace *keyspace)
-{
-    if (!meta_has_unstarted_shard(&s->meta, keyspace->id)) return true;
-
-    client_reply_error(s, c, "ERR a shard of the keyspace has not started yet; try again");
-    return false;
-}
-
-void forced_failover_start(struct server *s, struct client_ctx *c,
-                           const struct meta_keyspace *keyspace, struct server_id to)
-{
-    const struct meta_command command = {
-        .kind = META_COMMAND_FORCE, .keyspace = keyspace->id, .server = to};
-
-    if (check_has_all_replicas(s, c, keyspace, to)) start_force_task(s, c, &command);
-}
-
-void forced_failover_to_region(struct server *s, struct client_ctx *c,
-                               const struct meta_keyspace *keyspace, struct bytes region)
-{
-    const struct meta_command command = {
-        .kind = META_COMMAND_HOME, .keyspace = keyspace->id, .force = 1, .region = region};
-
-    start_force_task(s, c, &command);
-}
-
-void forced_failover_move_voter(struct server *s, struct client_ctx *c,
-                                const struct meta_keyspace *keyspace, struct server_id to)
-{
-    const struct meta_command command = {
-        .kind = META_COMMAND_MOVE, .keyspace = keyspace->id, .server = to};
-
-    if (check_has_all_replicas(s, c, keyspace, to) && check_shards_started(s, c, keyspace))
-        start_force_task(s, c, &command);
 }

@@ -7,6 +7,7 @@
 #include "context/event_log.h"
 #include "controller/reconcile/survivors.h"
 #include "meta/withdrawal.h"
+#include "shard/keyspace_error.h"
 #include "shard/replica/corruption.h"
 #include "store/corruption.h"
 
@@ -133,9 +134,7 @@ void integrity_probe_update(struct integrity_scrub_probe *probe,
 static void log_integrity_event(struct server *s, const struct group_state *gs, bool is_problem,
                                 const char *text)
 {
-    const struct meta_shard *record = meta_shard(&s->meta, gs->group);
-    const struct meta_keyspace *k = record == NULL ? NULL
-                                                   : meta_keyspace(&s->meta, record->keyspace);
+    const struct meta_keyspace *k = keyspace_of_group(&s->meta, gs->group);
     /* The keyspace is unknown while the cluster metadata awaits repair. */
     const char *name = k != NULL ? k->name.at : gs->group.v == META_GROUP ? "(meta)" : "(unknown)";
 

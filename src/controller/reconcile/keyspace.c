@@ -62,11 +62,9 @@ struct keyspace_change_task {
 
 void keyspace_record_refused_create(struct server *s, const struct effect *e)
 {
-    const struct bytes prefix = BYTES_OF("k/");
+    struct bytes name = e->key;
 
-    if (e->kind != EFFECT_PUT || e->key.len <= prefix.len) return;
-    if (memcmp(e->key.at, prefix.at, prefix.len) != 0) return;
-    const struct bytes name = {e->key.at + prefix.len, e->key.len - prefix.len};
+    if (e->kind != EFFECT_PUT || !bytes_skip_prefix(&name, "k/")) return;
     const struct meta_keyspace *k = meta_keyspace_by_name(&s->meta, name);
     if (k == NULL || k->state != KEYSPACE_REFUSED) return;
     s->controller->refused_keyspaces[s->controller->n_refused_keyspaces++ % REFUSED_KEYSPACES_MAX] =
@@ -97,15 +95,6 @@ static void reply_create_result(struct server *s, const struct keyspace_change_t
                     "have its name as their prefix, or it has already been dropped");
 }
 
-static bool are_all_shards_settled(const struct server *s, uint32_t keyspace)
-{
-    const struct meta_shard *shard;
-
-    for (uint32_t i = 0; (shard = meta_keyspace_shard_at(&s->meta, keyspace, i)) != NULL; i++)
-        if (!shard->settled) return false;
-    return true;
-}
-
 static bool has_change_propagated(struct server *s, struct keyspace_change_task *change)
 {
     if (change->propagation_deadline.ns == 0)
@@ -130,7 +119,8 @@ static bool is_change_complete(struct server *s, struct keyspace_change_task *ch
         if (k == NULL) return true;
         /* Leaving a region can take several membership changes. */
         if (change->has_regions && meta_count_misplaced_shards(&s->meta, k) > 0) return false;
-        return are_all_shards_settled(s, change->keyspace) && has_change_propagated(s, change);
+        return meta_count_unsettled_shards(&s->meta, change->keyspace) == 0 &&
+               has_change_propagated(s, change);
     case CLAIM:
         if (k == NULL || !k->policy.mirror) return true;
         return meta_usable_import_token(&s->meta, k) != 0 && has_change_propagated(s, change);

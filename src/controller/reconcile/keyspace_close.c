@@ -69,8 +69,7 @@ struct close_tracker {
     uint32_t keyspace;
     enum meta_keyspace_state state;
     struct instant since;
-    struct close_report *reports;
-    uint32_t n_reports, cap;
+    struct buf reports; /* An array of struct close_report. */
     struct close_tracker *next;
 };
 
@@ -207,11 +206,6 @@ static bool leads_raft_group(const struct group_state *gs)
            shard_is_ready_leader(gs->shard);
 }
 
-static bool leads_in_same_term(const struct shard_close_task *c)
-{
-    return leads_raft_group(c->gs) && shard_term(c->gs->shard).v == c->term.v;
-}
-
 static bool advance_close_tasks(struct server *s)
 {
     struct shard_close_task **at = &s->controller->shard_closes;
@@ -220,7 +214,8 @@ static bool advance_close_tasks(struct server *s)
     while (*at != NULL) {
         struct shard_close_task *c = *at;
         const struct meta_keyspace *k = meta_keyspace(&s->meta, c->keyspace);
-        if (k == NULL || k->state != c->state || !leads_in_same_term(c)) {
+        if (k == NULL || k->state != c->state || !leads_raft_group(c->gs) ||
+            shard_term(c->gs->shard).v != c->term.v) {
             *at = c->next;
             mem_free(s->mem, c, sizeof *c);
             continue;
@@ -337,6 +332,7 @@ static struct close_tracker *get_close_tracker(struct server *s, const struct me
     t->keyspace = k->id;
     t->state = k->state;
     t->since = s->now;
+    t->reports = buf_new(s->mem);
     t->next = s->controller->close_trackers;
     s->controller->close_trackers = t;
     return t;
@@ -344,7 +340,7 @@ static struct close_tracker *get_close_tracker(struct server *s, const struct me
 
 static void free_close_tracker(struct server *s, struct close_tracker *t)
 {
-    mem_free(s->mem, t->reports, t->cap * sizeof *t->reports);
+    buf_free(&t->reports);
     mem_free(s->mem, t, sizeof *t);
 }
 
@@ -367,9 +363,10 @@ static void free_finished_trackers(struct server *s)
 static struct close_report *find_close_report(struct close_tracker *t, struct group_id group,
                                               struct server_id site)
 {
-    for (uint32_t i = 0; i < t->n_reports; i++)
-        if (t->reports[i].group.v == group.v && t->reports[i].site.v == site.v)
-            return &t->reports[i];
+    struct close_report *all = (void *)t->reports.at;
+
+    for (size_t i = 0; i < t->reports.len / sizeof *all; i++)
+        if (all[i].group.v == group.v && all[i].site.v == site.v) return &all[i];
     return NULL;
 }
 
@@ -388,32 +385,18 @@ void keyspace_close_record_report(struct server *s, struct server_id from,
         meta_shard_has_capability(&s->meta, shard, CAPABILITY_WRITES_AT_ANY_REPLICA) ? from.v : 0};
     struct close_tracker *t = get_close_tracker(s, k);
     if (find_close_report(t, command->group, site) != NULL) return;
-    if (t->n_reports == t->cap) {
-        const uint32_t cap = t->cap == 0 ? 4 : t->cap * 2;
-        t->reports = mem_resize(s->mem, t->reports, t->cap * sizeof *t->reports,
-                                cap * sizeof *t->reports);
-        t->cap = cap;
-    }
-    t->reports[t->n_reports++] = (struct close_report){command->group, site, command->keys};
-}
-
-static uint32_t count_alive_servers(const struct server *s, const struct server_id *ids, uint32_t n)
-{
-    uint32_t n_alive = 0;
-
-    for (uint32_t i = 0; i < n; i++)
-        n_alive += controller_is_server_alive(s, ids[i]);
-    return n_alive;
+    const struct close_report report = {command->group, site, command->keys};
+    buf_put(&t->reports, &report, sizeof report);
 }
 
 bool controller_shard_can_commit(const struct server *s, const struct policy *policy,
                                  const struct meta_shard *shard)
 {
     const bool has_single_voter = shard->n_voters == 1;
-    const uint32_t voters = count_alive_servers(s, shard->voters, shard->n_voters);
+    const uint32_t voters = controller_count_alive(s, shard->voters, shard->n_voters);
     const uint32_t n_alive =
         voters +
-        (has_single_voter ? count_alive_servers(s, shard->learners, shard->n_learners) : 0);
+        (has_single_voter ? controller_count_alive(s, shard->learners, shard->n_learners) : 0);
     const uint32_t members = shard->n_voters + (has_single_voter ? shard->n_learners : 0u);
 
     if (voters <= shard->n_voters / 2u) return false;

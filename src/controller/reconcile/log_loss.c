@@ -55,19 +55,13 @@ static bool accept_loss_step(struct server *s, struct task *t)
     return true;
 }
 
-static void on_accept_loss_timeout(struct server *s, struct task *t)
-{
-    (void)s;
-    reply_error(
-        &(struct reply){&t->reply->bytes, 2},
-        "UNCERTAIN the replicas are still applying their intact log entries; see sennit status");
-}
-
 bool log_loss_accept(struct server *s, struct client_ctx *c, uint32_t keyspace)
 {
-    static const struct task_kind kind = {.size = sizeof(struct task),
-                                          .step = accept_loss_step,
-                                          .on_timeout = on_accept_loss_timeout};
+    static const struct task_kind kind = {
+        .size = sizeof(struct task),
+        .step = accept_loss_step,
+        .timeout_error = "UNCERTAIN the replicas are still applying their intact log entries; see "
+                         "sennit status"};
     const struct meta_shard *record;
     bool has_accepted = false;
 

@@ -50,39 +50,6 @@ static bool do_learners_have_data(const struct server *s, const struct group_sta
     return true;
 }
 
-static bool is_raft_change_complete(struct server *s, struct group_state *gs,
-                                    const struct meta_shard *record, const struct raft_info *info)
-{
-    (void)record;
-    return do_learners_have_data(s, gs, info);
-}
-
-static bool is_site_change_complete(struct server *s, struct group_state *gs,
-                                    const struct meta_shard *record, const struct raft_info *info)
-{
-    (void)info;
-    return sites_is_change_complete(s, gs, record) && survivors_are_verified(s, gs, record);
-}
-
-/* How a replication mode moves a shard to its target. */
-struct membership_mode {
-    /* Each replica is the only member of its Raft group. sites.c changes the shard's members. */
-    bool has_local_group;
-    /* Returns whether the new members have the data, once the Raft group matches the target. */
-    bool (*is_complete)(struct server *s, struct group_state *gs, const struct meta_shard *record,
-                        const struct raft_info *info);
-};
-
-static const struct membership_mode *membership_mode(const struct server *s,
-                                                     const struct meta_shard *record)
-{
-    static const struct membership_mode raft = {false, is_raft_change_complete};
-    static const struct membership_mode site = {true, is_site_change_complete};
-    const enum mode_column mode = meta_shard_column(&s->meta, record);
-
-    return BY_MODE(mode, &raft, &site, &site);
-}
-
 /* Sets `out` to the membership that the cluster metadata asks for in the local Raft
  * group. In MODE multi and MODE paxos, each replica is its own Raft group, so this server
  * is the only member. */
@@ -90,7 +57,8 @@ static void get_target_membership(const struct server *s, const struct meta_shar
                                   const struct raft_info *info, struct meta_target *out)
 {
     meta_get_target_members(&s->meta, record, out);
-    if (!membership_mode(s, record)->has_local_group) return;
+    /* Without a leader, each replica is the only member of its Raft group (sites.c). */
+    if (!meta_shard_is_leaderless(&s->meta, record)) return;
     out->version = info->config.version;
     out->n_voters = 1;
     out->voters[0] = s->identity.server;
@@ -109,7 +77,9 @@ static bool has_reached_target(struct server *s, struct group_state *gs,
     get_target_membership(s, record, &info, &target);
     return !info.joint && info.config_committed &&
            meta_config_matches_target(&target, controller_shard_policy(s, record), &info.config) &&
-           membership_mode(s, record)->is_complete(s, gs, record, &info);
+           (meta_shard_is_leaderless(&s->meta, record)
+                ? sites_is_change_complete(s, gs, record) && survivors_are_verified(s, gs, record)
+                : do_learners_have_data(s, gs, &info));
 }
 
 void membership_report_settled(struct server *s)
@@ -183,8 +153,7 @@ static bool transfer_leadership_if_leaving(struct server *s, struct group_state 
                                            const struct raft_info *info)
 {
     struct follower_check c = {s, gs};
-    for (uint32_t i = 0; i < target->n_voters; i++)
-        if (target->voters[i].v == s->identity.server.v) return false;
+    if (server_ids_contain(target->voters, target->n_voters, s->identity.server)) return false;
     for (uint32_t i = 0; i < target->n_voters; i++) {
         const struct server_id to = target->voters[i];
         if (!raft_members_has_voter(&info->config, to) || !is_follower_caught_up(&c, to)) continue;
@@ -202,11 +171,8 @@ static bool removes_replica(const struct meta_shard *record, const struct raft_m
 {
     for (uint8_t i = 0; i < record->n_old; i++) {
         const struct server_id id = record->old[i];
-        bool stays = false;
-        for (uint32_t k = 0; k < next->n_voters; k++)
-            stays |= next->voters[k].v == id.v;
-        for (uint32_t k = 0; k < next->n_learners; k++)
-            stays |= next->learners[k].v == id.v;
+        const bool stays = server_ids_contain(next->voters, next->n_voters, id) ||
+                           server_ids_contain(next->learners, next->n_learners, id);
         if (!stays && raft_members_contains(current, id)) return true;
     }
     return false;
@@ -220,7 +186,7 @@ void membership_advance_change(struct server *s, struct group_state *gs)
     const struct meta_shard *record = meta_shard(&s->meta, gs->group);
     survivors_advance_verification(s, gs, record);
     if (s->phase == PHASE_STOPPING || record == NULL) return;
-    if (membership_mode(s, record)->has_local_group) {
+    if (meta_shard_is_leaderless(&s->meta, record)) {
         sites_update_withheld(s, gs, record);
         blocked_change_step(s, gs, record);
     }

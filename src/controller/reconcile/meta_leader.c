@@ -12,7 +12,6 @@
 #include "meta/functions.h"
 #include "meta/mirror_claim.h"
 #include "meta/postponement.h"
-#include "meta/region_option.h"
 #include "meta/users.h"
 #include "meta/withdrawal.h"
 #include "peer/probe.h"

@@ -56,7 +56,8 @@ static void apply_meta_effect(struct server *s, const struct effect *e)
     record_changed_shard(s, e);
 }
 
-void reconcile_on_meta_effect(void *ctx, const struct effect *e)
+/* Applies a committed effect of the meta shard to the in-memory metadata. */
+static void reconcile_on_meta_effect(void *ctx, const struct effect *e)
 {
     struct server *s = ctx;
     const struct meta_reshard before = s->meta.reshard;
@@ -66,13 +67,21 @@ void reconcile_on_meta_effect(void *ctx, const struct effect *e)
     if (s->phase == PHASE_RUNNING) reshard_log_phase_change(s, &before);
 }
 
-void reconcile_on_meta_reset(void *ctx)
+/* Schedules a rebuild of the metadata after the meta shard's state was replaced. */
+static void reconcile_on_meta_reset(void *ctx)
 {
     struct server *s = ctx;
     s->controller->needs_meta_rebuild = true;
 }
 
-static void learn_peer_addresses(struct server *s, const struct meta *view);
+static void learn_peer_addresses(struct server *s, const struct meta *view)
+{
+    for (uint32_t i = 0; i < view->n_servers; i++) {
+        const struct meta_server *other = view->servers[i];
+        if (other->id.v != s->identity.server.v)
+            peer_set_meta_address(s, other->id, other->peer_address.at);
+    }
+}
 
 /* Discards metadata that is incomplete because a record is corrupt. Acting on such metadata could
  * delete replicas or let clients in without a password. The server waits for a snapshot instead. */
@@ -231,11 +240,6 @@ struct shard_config reconcile_shard_config(struct server *s, struct group_id gro
     return c;
 }
 
-static bool is_placed_on_this_server(const struct server *s, const struct meta_shard *target)
-{
-    return meta_shard_has_member(target, s->identity.server);
-}
-
 /* Returns the initial Raft membership of a new group. In MODE multi and MODE paxos, this
  * server is the only member. */
 static struct raft_config initial_raft_config(const struct server *s,
@@ -291,15 +295,6 @@ static void create_replica(struct server *s, struct group_id group, const struct
     shard_start(gs->shard, s->now);
     peers_report_connected_to_shard(s, gs->shard);
     group_state_mark_dirty(s, gs);
-}
-
-static void learn_peer_addresses(struct server *s, const struct meta *view)
-{
-    for (uint32_t i = 0; i < view->n_servers; i++) {
-        const struct meta_server *other = view->servers[i];
-        if (other->id.v != s->identity.server.v)
-            peer_set_meta_address(s, other->id, other->peer_address.at);
-    }
 }
 
 /* Returns whether every entry in the local log of the meta shard has been applied. Only
@@ -381,14 +376,14 @@ static void former_replica_on_member(struct server *s, struct group_state *gs)
 static void reconcile_shard(struct server *s, const struct meta_shard *target)
 {
     if (target == NULL) return;
-    if (is_placed_on_this_server(s, target) || is_awaited_as_leaving(s, target))
+    if (meta_shard_has_member(target, s->identity.server) || is_awaited_as_leaving(s, target))
         create_replica(s, target->group, target);
     const bool needs_state = target->n_withdrawn > 0 ||
                              IS_MUTANT(s->config.mutant, state_for_foreign_shards);
     struct group_state *gs = needs_state ? server_group_state_ensure(s, target->group)
                                          : server_group_state_find(s, target->group);
     if (gs == NULL) return;
-    if (is_placed_on_this_server(s, target)) former_replica_on_member(s, gs);
+    if (meta_shard_has_member(target, s->identity.server)) former_replica_on_member(s, gs);
     if (meta_shard_is_leaderless(&s->meta, target)) sites_apply_shard_record(s, gs, target);
     if (gs->shard != NULL) shard_load_evict_options(gs->shard);
     membership_detect_promotion(s, gs, target);
@@ -528,8 +523,7 @@ void reconcile_replace_meta_replica(struct server *s)
 /* Rebuilds the metadata once the replica that replaces a diverged one has caught up. */
 static void finish_meta_replacement(struct server *s)
 {
-    const struct shard *meta = group_state_replica(
-        server_group_state_find(s, (struct group_id){META_GROUP}));
+    const struct shard *meta = server_find_replica(s, (struct group_id){META_GROUP});
 
     if (meta == NULL || !shard_has_reapplied_log(meta)) return;
     s->controller->is_replacing_meta = false;

@@ -201,20 +201,6 @@ static const struct reshard_report *find_restart_report(const struct reshard_lea
 
 /* ---- lost servers ---- */
 
-static uint32_t count_alive(const struct server *s, const struct server_id *ids, uint32_t n)
-{
-    uint32_t alive = 0;
-
-    for (uint32_t i = 0; i < n; i++)
-        alive += controller_is_server_alive(s, ids[i]);
-    return alive;
-}
-
-static bool has_live_majority(const struct server *s, const struct meta_shard *shard)
-{
-    return count_alive(s, shard->voters, shard->n_voters) > shard->n_voters / 2u;
-}
-
 /* Returns whether every destination shard can commit writes and reach its target membership. That
  * membership is reached only when all learners have the data, and the planner does not change the
  * placement of a new shard. */
@@ -223,9 +209,9 @@ static bool are_destinations_usable(const struct server *s)
     const struct meta_shard *d;
 
     for (uint32_t i = 0; (d = meta_keyspace_shard_at(&s->meta, s->meta.staging.id, i)) != NULL; i++)
-        if (!has_live_majority(s, d) ||
+        if (controller_count_alive(s, d->voters, d->n_voters) <= d->n_voters / 2u ||
             (meta_shard_is_unstarted(d) &&
-             count_alive(s, d->learners, d->n_learners) < d->n_learners))
+             controller_count_alive(s, d->learners, d->n_learners) < d->n_learners))
             return false;
     return true;
 }
@@ -241,9 +227,9 @@ static enum reshard_failure find_replica_failure(const struct server *s)
         const struct server_id sender = meta_reshard_sending_replica(m, shard->group);
         if (sender.v == 0) break;
         /* Without a live voter, no other attempt could do better. */
-        if (!server_ids_contain(shard->voters, shard->n_voters, sender) ||
+        if (!meta_shard_has_voter(shard, sender) ||
             (!controller_is_server_alive(s, sender) &&
-             count_alive(s, shard->voters, shard->n_voters) > 0))
+             controller_count_alive(s, shard->voters, shard->n_voters) > 0))
             return RESHARD_FAILURE_SENDER_LOST;
     }
     for (uint32_t i = 0; (shard = meta_keyspace_shard_at(m, m->staging.id, i)) != NULL; i++) {

@@ -46,7 +46,6 @@
 #include "shard/multi/replication/site_loss.h"
 #include "shard/multi/replication/site_recovery.h"
 #include "shard/multi/replication/site_replicated.h"
-#include "shard/replica/corruption.h"
 #include "shard/replica/repair.h"
 #include "shard/reshard/reshard.h"
 
@@ -185,23 +184,11 @@ void retire_on_wal_read(struct server *s, struct group_state *gs,
 
 void retire_advance_removal(struct server *s, struct group_state *gs)
 {
-    switch (gs->controller->retire_phase) {
-    case RETIRE_NONE: return;
-    /* retire_on_holdings() or a timeout continues the removal. */
-    case RETIRE_QUERY_HOLDINGS: return;
-    /* The removal waits until the replica has no storage job, log read or rollback file
-     * in progress. */
-    case RETIRE_WAIT_FOR_IO:
-        if (!shard_has_storage_job(gs->shard) && !gs->loading) save_next_rollback_entries(s, gs);
-        return;
-    /* A log read is in progress, and retire_on_wal_read() continues the removal. */
-    case RETIRE_SAVE_ROLLBACK: return;
-    /* This server has left the cluster, and retire_all_replicas() will exit the process. */
-    case RETIRE_DATA_RETAINED: return;
-    /* A storage job is running, and retire_on_job_done() continues the removal. */
-    case RETIRE_WRITE_TOMBSTONE:
-    case RETIRE_DELETE_DATA: return;
-    }
+    /* In the other phases, retire_on_holdings(), retire_on_wal_read(), retire_on_job_done() or a
+     * timeout continues the removal. */
+    if (gs->controller->retire_phase == RETIRE_WAIT_FOR_IO && !shard_has_storage_job(gs->shard) &&
+        !gs->loading)
+        save_next_rollback_entries(s, gs);
 }
 
 /* Logs an error that the entries up to index `upto` of a replica that is being removed
@@ -286,11 +273,10 @@ static void save_unconfirmed_entries(struct server *s, struct group_state *gs)
     }
 }
 
-static bool raft_awaits_holdings(const struct server *s, struct group_state *gs)
+static bool raft_awaits_holdings(struct group_state *gs)
 {
     const struct raft_info info = shard_raft_status(gs->shard);
 
-    (void)s;
     return info.last.v > 1 && !gs->controller->retire_comparison.is_final &&
            (may_have_lost_committed_entries(gs, &info) || has_unconfirmed_entries(gs, &info));
 }
@@ -304,32 +290,23 @@ static bool site_awaits_holdings(const struct server *s, struct group_state *gs)
            !IS_MUTANT(s->config.mutant, site_rollback_unasked);
 }
 
-/* How a replication mode finds the writes that the removal of a replica may lose. */
-struct retire_mode {
-    /* Returns whether the members must first report which writes they have. */
-    bool (*awaits_holdings)(const struct server *s, struct group_state *gs);
-    void (*save_writes)(struct server *s, struct group_state *gs);
-};
-
-static const struct retire_mode *retire_mode(const struct group_state *gs)
+/* Returns whether the replica must learn more about which writes the other replicas have. */
+static bool awaits_holdings(const struct server *s, struct group_state *gs)
 {
-    static const struct retire_mode raft = {raft_awaits_holdings, save_unconfirmed_entries};
-    static const struct retire_mode site = {site_awaits_holdings, save_unreplicated_entries};
-
-    return BY_MODE(shard_column(gs->shard), &raft, &site, &site);
+    return shard_is_leaderless(gs->shard) ? site_awaits_holdings(s, gs) : raft_awaits_holdings(gs);
 }
 
 /* Saves the replica's writes that may be lost, and goes on to the next removal step. */
 static void save_possibly_lost_writes(struct server *s, struct group_state *gs)
 {
-    retire_mode(gs)->save_writes(s, gs);
+    (shard_is_leaderless(gs->shard) ? save_unreplicated_entries : save_unconfirmed_entries)(s, gs);
     gs->controller->retire_phase = RETIRE_WAIT_FOR_IO;
     group_state_schedule_retry(s, gs);
 }
 
 void retire_on_holdings(struct server *s, struct group_state *gs)
 {
-    if (retire_mode(gs)->awaits_holdings(s, gs)) return;
+    if (awaits_holdings(s, gs)) return;
     save_possibly_lost_writes(s, gs);
     s->controller->holdings_deadline.ns = s->now.ns + HOLDINGS_WAIT_MS * NS_PER_MS;
 }
@@ -362,7 +339,7 @@ static void stop_replica_and_save_writes(struct server *s, struct group_state *g
     /* The Raft core has found the first lost entry, and `rollback_from` follows that entry. */
     if (info.is_diverged && !info.divergence_point_unknown) c->retire_comparison.lost_from.v = 1;
     stop_replica(s, gs);
-    if (!may_query || !retire_mode(gs)->awaits_holdings(s, gs)) {
+    if (!may_query || !awaits_holdings(s, gs)) {
         save_possibly_lost_writes(s, gs);
         return;
     }
@@ -595,18 +572,17 @@ bool retire_handle_status(struct server *s, const struct peer_message *message)
     const uint8_t kind = message->body.len > 0 ? message->body.at[0] : 0;
     if (kind == STATUS_QUERY_HOLDINGS || kind == STATUS_HOLDINGS)
         return holdings_handle_message(s, message);
-    const struct server_id from = message->from;
-    const struct group_id group = message->group;
+
     struct retire_status_message m;
     if (!decode_retire_status(message->body, &m)) return false;
-    struct group_state *gs = server_group_state_find(s, group);
+    struct group_state *gs = server_group_state_find(s, message->group);
     if (gs == NULL) return true;
     if (m.kind == STATUS_QUERY_MEMBERSHIP) {
-        handle_membership_query(s, gs, from, m.index);
+        handle_membership_query(s, gs, message->from, m.index);
         return true;
     }
     if (m.kind != STATUS_NOT_MEMBER) return false;
-    const struct meta_shard *target = meta_shard(&s->meta, group);
+    const struct meta_shard *target = meta_shard(&s->meta, gs->group);
     if (gs->shard == NULL || gs->controller->retire_phase != RETIRE_NONE || target == NULL ||
         meta_shard_has_member(target, s->identity.server))
         return true;
@@ -641,8 +617,7 @@ static void send_membership_query(struct server *s, struct group_state *gs,
 static void retire_unlisted_site(struct server *s, struct group_state *gs,
                                  const struct meta_shard *target)
 {
-    if (s->meta.cluster.feature_level >= META_FEATURE_HOLDINGS &&
-        retire_mode(gs)->awaits_holdings(s, gs))
+    if (s->meta.cluster.feature_level >= META_FEATURE_HOLDINGS && awaits_holdings(s, gs))
         holdings_query_voters(s, target);
     else
         retire_replica(s, gs);

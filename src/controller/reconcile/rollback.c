@@ -42,6 +42,7 @@
 #include "data/multi/crdt_json.h"
 #include "data/type.h"
 #include "meta/reshard.h"
+#include "shard/keyspace_error.h"
 #include "shard/multi/replication/site_holdings.h"
 #include "shard/multi/replication/site_recovery.h"
 #include "shard/multi/replication/site_replicated.h"
@@ -250,16 +251,12 @@ static uint64_t count_changes(struct bytes payload)
 static void add_writes_discarded_event(struct server *s, struct group_id group, uint64_t changes,
                                        const char *file)
 {
-    const struct meta_shard *shard = meta_shard(&s->meta, group);
     /* If a resharding has replaced the shard, only the cutover record still names the shard's
      * keyspace. */
     const struct meta_cutover *cutover = meta_reshard_cutover_of_source(&s->meta, group);
-    const struct meta_keyspace *k = NULL;
+    const struct meta_keyspace *k = cutover != NULL ? meta_keyspace(&s->meta, cutover->keyspace)
+                                                    : keyspace_of_group(&s->meta, group);
 
-    if (cutover != NULL)
-        k = meta_keyspace(&s->meta, cutover->keyspace);
-    else if (shard != NULL)
-        k = meta_keyspace(&s->meta, shard->keyspace);
     if (changes == 0 || k == NULL) return;
     event_log_add(
         s, CLUSTER_EVENT_WRITES_DISCARDED, bytes_of_str(s->identity.name), bytes_of_str(k->name.at),

@@ -54,20 +54,14 @@ static void record_last_durable_write(struct server *s, struct group_state *gs)
     s->route->any_site_stopped = true;
 }
 
-static bool is_voter(const struct meta_shard *record, struct server_id id)
-{
-    for (uint8_t i = 0; i < record->n_voters; i++)
-        if (record->voters[i].v == id.v) return true;
-    return false;
-}
-
 void sites_update_withheld(struct server *s, struct group_state *gs,
                            const struct meta_shard *record)
 {
     const struct server_id self = s->identity.server;
 
     if (gs->shard == NULL || gs->controller->retire_phase != RETIRE_NONE) return;
-    gs->is_site_learner = meta_shard_has_member(record, self) && !is_voter(record, self);
+    gs->is_site_learner = meta_shard_has_member(record, self) &&
+                          !meta_shard_has_voter(record, self);
     const bool ready = shard_are_sites_ready(gs->shard, &self, 1);
     const bool must_rejoin = shard_poll_rejoin(gs->shard, record);
     const bool withheld = !meta_shard_has_member(record, self) || !ready || must_rejoin ||
@@ -256,23 +250,6 @@ static void apply_multi_members(struct server *s, struct group_state *gs,
     shard_set_sites(gs->shard, meta_shard_member_list_version(record) - 1, ids, n);
 }
 
-/* How a mode without a leader changes its members. */
-struct site_mode {
-    void (*apply_members)(struct server *s, struct group_state *gs,
-                          const struct meta_shard *record);
-    bool (*is_change_complete)(struct server *s, struct group_state *gs,
-                               const struct meta_shard *record);
-};
-
-static const struct site_mode *site_mode(const struct group_state *gs)
-{
-    static const struct site_mode multi = {apply_multi_members, is_multi_change_complete};
-    static const struct site_mode paxos = {paxos_change_apply_members, is_paxos_change_complete};
-
-    /* A site has COLUMN_LOG only until it gets its policy. Raft groups use membership.c. */
-    return BY_MODE(shard_column(gs->shard), &multi, &multi, &paxos);
-}
-
 /* Returns whether the local replica is older than the record that added this server. The replica
  * stores its version with its Raft membership, so the result does not depend on which records the
  * server has seen. A replica that has lost that membership is rebuilt anyway (repair.c). */
@@ -298,7 +275,9 @@ void sites_apply_shard_record(struct server *s, struct group_state *gs,
         retire_replica(s, gs);
         return;
     }
-    site_mode(gs)->apply_members(s, gs, record);
+    /* A site has COLUMN_LOG only until it gets its policy. Raft groups use membership.c. */
+    BY_MODE(shard_column(gs->shard), apply_multi_members(s, gs, record),
+            apply_multi_members(s, gs, record), paxos_change_apply_members(s, gs, record));
     /* The shard's list of replicas may have new servers. Report to the local replica
      * which servers are connected. */
     peers_report_connected_to_shard(s, gs->shard);
@@ -320,5 +299,6 @@ bool sites_is_change_complete(struct server *s, struct group_state *gs,
                               const struct meta_shard *record)
 {
     if (IS_MUTANT(s->config.mutant, withdrawal_undrained) && record->n_withdrawn > 0) return true;
-    return site_mode(gs)->is_change_complete(s, gs, record);
+    return BY_MODE(shard_column(gs->shard), is_multi_change_complete, is_multi_change_complete,
+                   is_paxos_change_complete)(s, gs, record);
 }

@@ -188,19 +188,13 @@ static void schedule_next_poll(const struct server *s, struct survivor_verificat
 /* Sets `ids` to the replicas that remain after the membership change and must be verified. Returns
  * their number. */
 static uint32_t list_survivors(const struct meta *m, const struct meta_shard *record,
-                               struct server_id ids[SURVIVORS_MAX])
+                               struct server_id ids[2 * META_REPLICAS_MAX])
 {
     uint32_t n = 0;
 
-    if (record->group.v == META_GROUP) {
-        for (uint32_t i = 0; i < m->n_servers; i++)
-            if (m->servers[i]->state == SERVER_ACTIVE) ids[n++] = m->servers[i]->id;
-        return n;
-    }
-    for (uint8_t i = 0; i < record->n_voters; i++)
-        ids[n++] = record->voters[i];
-    for (uint8_t i = 0; i < record->n_learners; i++)
-        ids[n++] = record->learners[i];
+    if (record->group.v != META_GROUP) return meta_shard_list_members(record, ids);
+    for (uint32_t i = 0; i < m->n_servers; i++)
+        if (m->servers[i]->state == SERVER_ACTIVE) ids[n++] = m->servers[i]->id;
     return n;
 }
 
@@ -211,7 +205,7 @@ static enum integrity_state worst_survivor_state(struct server *s, struct group_
                                                  const struct meta_shard *record)
 {
     enum integrity_state worst = INTEGRITY_HEALTHY;
-    struct server_id ids[SURVIVORS_MAX];
+    struct server_id ids[2 * META_REPLICAS_MAX];
     const uint32_t n = list_survivors(&s->meta, record, ids);
     bool any = false;
 

@@ -2,8 +2,6 @@
 /* Collects and reports the warnings of administrative commands. See warnings.h. */
 #include "controller/reconcile/warnings.h"
 
-#include <string.h>
-
 #include "context/event_log.h"
 #include "controller/reshard/move_check.h"
 #include "route/cross_slot.h"
@@ -28,7 +26,7 @@ static struct status_activity measure_keyspace_activity(struct server *s, uint32
     const struct meta_shard *shard;
 
     for (uint32_t i = 0; (shard = meta_keyspace_shard_at(&s->meta, keyspace, i)) != NULL; i++) {
-        struct shard *replica = group_state_replica(server_group_state_find(s, shard->group));
+        struct shard *replica = server_find_replica(s, shard->group);
         if (replica == NULL || !shard_is_ready_leader(replica) || shard_is_leaderless(replica))
             continue;
         a.uses_locks |= lock_was_ever_granted(replica);

@@ -23,7 +23,6 @@
 #include "meta/record.h"
 #include "meta/reshard.h"
 #include "replication/raft/raft.h"
-#include "shard/replica/corruption.h"
 #include "shard/reshard/reshard.h"
 #include "shard/txn/txn.h"
 
@@ -166,15 +165,12 @@ static uint32_t count_removed(const struct meta *m, const struct server_id *ids,
 static bool has_lost_majority(const struct server *s, const struct meta_shard *record,
                               const struct group_state *gs)
 {
-    bool is_voter = false;
-
     if (gs == NULL || gs->shard == NULL) return false;
     const struct raft_info info = shard_raft_status(gs->shard);
     if (info.leader.v != 0 || !(info.needs_repair || shard_is_halted(gs->shard))) return false;
     const uint32_t n_removed = count_removed(&s->meta, record->voters, record->n_voters);
-    for (uint32_t i = 0; i < record->n_voters; i++)
-        is_voter |= record->voters[i].v == s->identity.server.v;
-    return is_voter && n_removed > 0 && 2 * (n_removed + 1) >= record->n_voters;
+    return meta_shard_has_voter(record, s->identity.server) && n_removed > 0 &&
+           2 * (n_removed + 1) >= record->n_voters;
 }
 
 static bool is_half_removed(const struct meta *m, const struct server_id *ids, uint32_t n)

@@ -5,6 +5,7 @@
 #include "base/utf8.h"
 #include "context/event_log.h"
 #include "controller/reshard/control.h"
+#include "meta/record.h"
 #include "meta/reshard.h"
 #include "meta/reshard_change.h"
 
@@ -82,7 +83,7 @@ void reshard_log_phase_change(struct server *s, const struct meta_reshard *befor
     server_log(s, has_failed ? LOG_WARNING : LOG_INFO, "resharding of keyspace '%s' %s", name->at,
                text);
     event_log_add(s, has_failed ? CLUSTER_EVENT_RESHARD_FAILED : CLUSTER_EVENT_RESHARD,
-                  (struct bytes){NULL, 0}, (struct bytes){(const uint8_t *)name->at, name->len},
+                  (struct bytes){NULL, 0}, meta_text_bytes(name),
                   "The resharding of keyspace %s %s", name->at, text);
 }
 
@@ -132,8 +133,7 @@ static uint32_t append_reshard_fields(struct server *s, struct bytes name, struc
     reply_map_field_str(reply, "reshard_last_failure", reshard_failure_text(r->failure));
     const bool shows_key = viewer.level >= SEES_NAMES && r->failed_key.len > 0;
     if (shows_key) {
-        reply_bulk_str(reply, "reshard_failed_key");
-        reply_bulk(reply, failed_key_for(&r->failed_key, viewer));
+        reply_map_field_bytes(reply, "reshard_failed_key", failed_key_for(&r->failed_key, viewer));
     }
     return (r->cancelled ? 2u : 7u) + shows_mode + is_waiting + shows_key;
 }

@@ -123,9 +123,7 @@ bool move_check_reply_if_refused(const struct move_check *c, struct reply *reply
 
 void move_check_append_warnings(const struct move_check *c, struct buf *out)
 {
-    const struct buf *warnings = &c->admission.warnings;
-
-    if (warnings->len > 0) buf_put(out, warnings->at, warnings->len);
+    buf_put(out, c->admission.warnings.at, c->admission.warnings.len);
 }
 
 const struct obstacle_summary *move_check_obstacles(const struct move_check *c)

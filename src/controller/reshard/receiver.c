@@ -118,8 +118,7 @@ void reshard_confirm_batches(struct server *s)
     for (size_t i = 0; i < n; i++) {
         struct pending_batch_reply *c = &all[i];
         if (meta_reshard_role(&s->meta, c->destination) != RESHARD_ROLE_DESTINATION) continue;
-        const struct shard *replica = group_state_replica(
-            server_group_state_find(s, c->destination));
+        const struct shard *replica = server_find_replica(s, c->destination);
         switch (replica != NULL ? shard_import_state(replica, &c->import) : CONDITION_LOST) {
         case CONDITION_MET: send_batch_reply(s, c); break;
         case CONDITION_PENDING: all[n_remaining++] = *c; break;

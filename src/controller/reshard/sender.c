@@ -101,8 +101,7 @@ static bool can_reach(const struct server *s, struct server_id id)
  * turn, and their replies name the leader. */
 static void choose_destination_leader(struct server *s, struct reshard_stream *stream)
 {
-    const struct shard *replica = group_state_replica(
-        server_group_state_find(s, stream->destination));
+    const struct shard *replica = server_find_replica(s, stream->destination);
     const struct meta_shard *record = meta_shard(&s->meta, stream->destination);
     const struct server_id receiver = meta_reshard_receiving_replica(&s->meta, stream->destination);
 

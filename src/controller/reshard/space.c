@@ -2,7 +2,6 @@
 /* Checks the disk space for a resharding. See space.h. */
 #include "controller/reshard/space.h"
 
-#include "base/hash.h"
 #include "base/minmax.h"
 #include "base/text.h"
 #include "controller/controller.h"
@@ -56,8 +55,7 @@ static bool read_host_number(const struct server *s, const char *name, uint64_t 
     char text[32];
     int64_t value;
 
-    if (s->config.config_get == NULL ||
-        !s->config.config_get(s->config.host_ctx, name, text, sizeof text) ||
+    if (!server_read_host_text(s, name, text, sizeof text) ||
         !parse_i64(bytes_of_str(text), &value))
         return false;
     *out = (uint64_t)value;
@@ -106,8 +104,7 @@ static bool add_item_to_count(void *ctx, struct key_position place, struct bytes
 static void count_next_items(struct server *s, struct status_space *count)
 {
     const uint64_t first_page = (uint64_t)POSITION_PAGE << KEY_POSITION_BITS;
-    struct shard *replica = group_state_replica(
-        server_group_state_find(s, (struct group_id){(uint32_t)count->group}));
+    struct shard *replica = server_find_replica(s, (struct group_id){(uint32_t)count->group});
     struct store_scan scan = {.from = {count->cursor},
                               .steps = ITEMS_PER_COUNT_REQUEST,
                               .omits_staged = true,
@@ -133,7 +130,7 @@ static uint64_t measure_keyspace_on_disk(struct server *s, struct group_id group
 
     for (uint32_t i = 0; k != NULL && (shard = meta_keyspace_shard_at(&s->meta, k->id, i)) != NULL;
          i++) {
-        struct shard *replica = group_state_replica(server_group_state_find(s, shard->group));
+        struct shard *replica = server_find_replica(s, shard->group);
         if (replica != NULL) bytes += store_disk_size(shard_store(replica));
     }
     return bytes;

@@ -78,10 +78,10 @@ bool former_replica_delays_removal(const struct server *s, struct server_id id)
 
 static void query_members(struct server *s, const struct meta_shard *record)
 {
-    for (uint32_t i = 0; i < (uint32_t)record->n_voters + record->n_learners; i++)
-        retention_send(
-            s, i < record->n_voters ? record->voters[i] : record->learners[i - record->n_voters],
-            record->group, RETENTION_QUERY_LOG, BYTES_OF(""));
+    struct server_id ids[2 * META_REPLICAS_MAX];
+
+    for (uint32_t i = 0, n = meta_shard_list_members(record, ids); i < n; i++)
+        retention_send(s, ids[i], record->group, RETENTION_QUERY_LOG, BYTES_OF(""));
 }
 
 static bool has_reachable_leaving_member(const struct server *s, const struct meta_shard *record)

@@ -69,8 +69,7 @@ static uint64_t compute_limit_bytes(const struct server *s)
     int64_t free_bytes;
 
     if (s->is_low_on_space || s->wal_errno != 0 || s->store_errno != 0) return 0;
-    if (s->config.config_get == NULL ||
-        !s->config.config_get(s->config.host_ctx, "disk_free_bytes", text, sizeof text) ||
+    if (!server_read_host_text(s, "disk_free_bytes", text, sizeof text) ||
         !parse_i64(bytes_of_str(text), &free_bytes))
         return configured;
     const uint64_t available = (uint64_t)free_bytes + wal_retention_bytes(s->wal);

@@ -60,17 +60,6 @@ void meta_create_cluster(struct meta_change *out, struct cluster_id id, uint32_t
 
 /* ---- KEYSPACE ---- */
 
-static int printable_len(struct bytes b)
-{
-    return (int)(b.len < META_NAME_MAX ? b.len : META_NAME_MAX);
-}
-
-static void reply_error_text(struct reply *reply, struct buf *error_text)
-{
-    buf_put_u8(error_text, 0);
-    reply_error(reply, (const char *)error_text->at);
-}
-
 #define MODE_UNAVAILABLE(name)                                                                     \
     "BADPOLICY MODE " name " is not available until all servers run a version that supports it; "  \
     "upgrade them, or use MODE raft"
@@ -129,7 +118,7 @@ static bool apply_policy_options(const struct meta *m, struct policy *p, bool cr
     bool ok = policy_parse(&next, create, args, n_args, &error_text);
 
     const char *missing = ok ? missing_feature_error(m, &next) : NULL;
-    if (!ok) reply_error_text(reply, &error_text);
+    if (!ok) reply_errorf(reply, "%.*s", BYTES_ARGS(error_text));
     if (missing != NULL) reply_error(reply, missing);
     ok = ok && missing == NULL && check_regions_have_servers(m, create ? NULL : p, &next, reply);
     buf_free(&error_text);
@@ -152,7 +141,8 @@ static bool check_new_keyspace_name(const struct meta *m, struct bytes name, str
         return !meta_reject_if_resharding(m, m->planned.id, reply);
     const struct meta_keyspace *old = meta_keyspace_by_name(m, name);
     if (old != NULL) {
-        reply_errorf(reply, "ERR keyspace '%.*s' %s", printable_len(name), (const char *)name.at,
+        reply_errorf(reply, "ERR keyspace '%.*s' %s", meta_printable_len(name),
+                     (const char *)name.at,
                      old->state == KEYSPACE_DROPPING ? "is still being dropped; try again"
                                                      : "already exists");
         return false;
@@ -259,10 +249,9 @@ static bool inherit_default_regions(const struct meta *m, struct policy *p, stru
     p->survive = source->policy.survive;
     regions_derive_replica_counts(p);
     const bool is_consistent = policy_is_consistent(p, &error_text);
-    if (!is_consistent) {
-        buf_putf(&error_text, "; without REGIONS, ADOPT uses those of keyspace 'default'");
-        reply_error_text(reply, &error_text);
-    }
+    if (!is_consistent)
+        reply_errorf(reply, "%.*s; without REGIONS, ADOPT uses those of keyspace 'default'",
+                     BYTES_ARGS(error_text));
     buf_free(&error_text);
     return is_consistent;
 }
@@ -380,7 +369,7 @@ static const struct meta_keyspace *require_keyspace(const struct meta *m, struct
     if (k == NULL) k = meta_reshard_adopting_keyspace(m, name);
     if (k == NULL)
         reply_errorf(reply, "NOKEYSPACE there is no keyspace '%.*s'; see KEYSPACE LIST",
-                     printable_len(name), (const char *)name.at);
+                     meta_printable_len(name), (const char *)name.at);
     return k;
 }
 
@@ -400,7 +389,7 @@ static void handle_keyspace_alter(const struct meta *m, const struct meta_observ
     if (old == NULL || meta_reject_if_resharding(m, old->id, reply)) return;
 
     if (old->state == KEYSPACE_DROPPING) {
-        reply_errorf(reply, "ERR keyspace '%.*s' is being dropped", printable_len(args[2]),
+        reply_errorf(reply, "ERR keyspace '%.*s' is being dropped", meta_printable_len(args[2]),
                      (const char *)args[2].at);
         return;
     }
@@ -418,20 +407,18 @@ static void handle_keyspace_alter(const struct meta *m, const struct meta_observ
          * metadata, and all must use the same members and quorum rules. These options
          * therefore cannot change until the shard has started. */
         reply_errorf(reply, "ERR keyspace '%.*s' has shards that have not started yet; try again",
-                     printable_len(args[2]), (const char *)args[2].at);
+                     meta_printable_len(args[2]), (const char *)args[2].at);
         return;
     }
     meta_alter_keyspace(m, observer, old, &k, out);
     reply_int(reply, k.id);
 }
 
-static void handle_keyspace_drop(const struct meta *m, const struct meta_observer *observer,
-                                 const struct bytes *args, uint32_t n_args, struct meta_change *out,
+static void handle_keyspace_drop(const struct meta *m, struct bytes name, struct meta_change *out,
                                  struct reply *reply)
 {
-    (void)observer;
-    (void)n_args;
-    const struct meta_keyspace *k = require_keyspace(m, args[2], reply);
+    const struct meta_keyspace *k = require_keyspace(m, name, reply);
+
     if (k == NULL) return;
     if (k->id == KEYSPACE_DEFAULT) {
         reply_error(reply, "ERR keyspace 'default' can't be dropped");
@@ -443,8 +430,7 @@ static void handle_keyspace_drop(const struct meta *m, const struct meta_observe
      * keyspace `default`. A DROP would appear to delete those keys but would leave
      * them. */
     if (k->state == KEYSPACE_CREATING) {
-        reply_errorf(reply, "ERR keyspace '%.*s' is still being created; try again",
-                     printable_len(args[2]), (const char *)args[2].at);
+        reply_errorf(reply, "ERR keyspace '%s' is still being created; try again", k->name.at);
         return;
     }
 
@@ -454,13 +440,11 @@ static void handle_keyspace_drop(const struct meta *m, const struct meta_observe
     reply_int(reply, k->id);
 }
 
-static void handle_keyspace_cancel(const struct meta *m, const struct meta_observer *observer,
-                                   const struct bytes *args, uint32_t n_args,
-                                   struct meta_change *out, struct reply *reply)
+static void handle_keyspace_cancel(const struct meta *m, struct bytes name, struct meta_change *out,
+                                   struct reply *reply)
 {
-    (void)observer;
-    (void)n_args;
-    const struct meta_keyspace *k = require_keyspace(m, args[2], reply);
+    const struct meta_keyspace *k = require_keyspace(m, name, reply);
+
     if (k == NULL) return;
 
     if (m->reshard.phase == RESHARD_IDLE || m->reshard.keyspace != k->id) {
@@ -476,44 +460,19 @@ static void handle_keyspace_cancel(const struct meta *m, const struct meta_obser
     }
 }
 
-static void handle_keyspace_list(const struct meta *m, const struct meta_observer *observer,
-                                 const struct bytes *args, uint32_t n_args, struct meta_change *out,
-                                 struct reply *reply)
+static void handle_keyspace_list(const struct meta *m, struct reply *reply)
 {
-    (void)observer;
-    (void)args;
-    (void)n_args;
-    (void)out;
     reply_array(reply, m->n_keyspaces);
     for (uint32_t i = 0; i < m->n_keyspaces; i++)
         reply_bulk(reply, meta_text_bytes(&m->keyspaces[i]->name));
 }
 
-static const char *keyspace_state_name(enum meta_keyspace_state state)
-{
-    switch (state) {
-    case KEYSPACE_CREATING: return "creating";
-    case KEYSPACE_ACTIVE: return "active";
-    case KEYSPACE_REFUSED: return "refused";
-    case KEYSPACE_DROPPING: return "dropping";
-    case KEYSPACE_STAGING: return "staging";
-    case KEYSPACE_STATE_END: break;
-    }
-    check(false);
-    return "";
-}
-
-/* Returns the number of shards of `k` whose Raft members or quorum rules do not yet match
- * what the cluster metadata prescribes. */
-static uint32_t count_unsettled_shards(const struct meta *m, const struct meta_keyspace *k)
-{
-    const struct meta_shard *shard;
-    uint32_t n = 0;
-
-    for (uint32_t i = 0; (shard = meta_keyspace_shard_at(m, k->id, i)) != NULL; i++)
-        n += !shard->settled;
-    return n;
-}
+static const char *const keyspace_state_names[KEYSPACE_STATE_END] = {
+    [KEYSPACE_CREATING] = "creating",
+    [KEYSPACE_ACTIVE] = "active",
+    [KEYSPACE_REFUSED] = "refused",
+    [KEYSPACE_DROPPING] = "dropping",
+    [KEYSPACE_STAGING] = "staging"};
 
 /* Appends the field of KEYSPACE INFO for one option, if the option is shown. */
 static void reply_option(const struct meta *m, struct reply *reply, const struct policy *p,
@@ -531,25 +490,19 @@ static void reply_option(const struct meta *m, struct reply *reply, const struct
     } else if (id == OPTION_REGIONS) {
         struct buf text = buf_new(m->mem);
         regions_print(&text, p);
-        reply_bulk_str(reply, name);
-        reply_bulk(reply, buf_bytes(&text));
+        reply_map_field_bytes(reply, name, buf_bytes(&text));
         buf_free(&text);
     } else if (id == OPTION_SCRIPT) {
-        reply_bulk_str(reply, name);
-        reply_bulk(reply, p->script);
+        reply_map_field_bytes(reply, name, p->script);
     } else {
         reply_map_field_uint(reply, name, policy_option_get(p, id));
     }
 }
 
-static void handle_keyspace_info(const struct meta *m, const struct meta_observer *observer,
-                                 const struct bytes *args, uint32_t n_args, struct meta_change *out,
-                                 struct reply *reply)
+static void handle_keyspace_info(const struct meta *m, struct bytes name, struct reply *reply)
 {
-    (void)observer;
-    (void)n_args;
-    (void)out;
-    const struct meta_keyspace *k = require_keyspace(m, args[2], reply);
+    const struct meta_keyspace *k = require_keyspace(m, name, reply);
+
     if (k == NULL) return;
 
     const struct policy *p = &k->policy;
@@ -561,57 +514,49 @@ static void handle_keyspace_info(const struct meta *m, const struct meta_observe
         n_pairs += id != OPTION_DATABASE && policy_option_is_shown(p, id);
 
     reply_map(reply, n_pairs);
-    reply_bulk_str(reply, "name");
-    reply_bulk(reply, meta_text_bytes(&k->name));
+    reply_map_field_bytes(reply, "name", meta_text_bytes(&k->name));
     reply_option(m, reply, p, OPTION_MODE);
-    reply_map_field_str(reply, "state", keyspace_state_name(k->state));
+    reply_map_field_str(reply, "state", keyspace_state_names[k->state]);
     if (shows_database) reply_map_field_uint(reply, "database", database);
     /* The reply has the order of the table, except for DATABASE and SCRIPT. */
     for (enum policy_option_id id = OPTION_MODE + 1; id < OPTION_END; id++) {
         if (id != OPTION_DATABASE && id != OPTION_SCRIPT) reply_option(m, reply, p, id);
         if (id == OPTION_SHARDS)
-            reply_map_field_uint(reply, "unsettled", count_unsettled_shards(m, k));
+            reply_map_field_uint(reply, "unsettled", meta_count_unsettled_shards(m, k->id));
         if (id == OPTION_STRICT) reply_option(m, reply, p, OPTION_SCRIPT);
     }
 }
-
-static const struct keyspace_subcommand {
-    const char *name;
-    uint32_t args_min, args_max;
-    void (*run)(const struct meta *m, const struct meta_observer *observer,
-                const struct bytes *args, uint32_t n_args, struct meta_change *out,
-                struct reply *reply);
-} keyspace_subcommands[] = {
-    {"create", 3, UINT32_MAX, handle_keyspace_create},
-    {"alter", 3, UINT32_MAX, handle_keyspace_alter},
-    {"drop", 3, 3, handle_keyspace_drop},
-    {"cancel", 3, 3, handle_keyspace_cancel},
-    {"list", 2, 2, handle_keyspace_list},
-    {"info", 3, 3, handle_keyspace_info},
-};
 
 void meta_eval_keyspace_command(const struct meta *m, const struct meta_observer *observer,
                                 const struct bytes *args, uint32_t n_args, struct meta_change *out,
                                 struct reply *reply)
 {
-    if (n_args < 2) {
+    enum { CREATE, ALTER, DROP, CANCEL, LIST, INFO, UNKNOWN } sub = CREATE;
+    static const char *const names[] = {"create", "alter", "drop", "cancel", "list", "info"};
+
+    while (n_args >= 2 && sub < UNKNOWN && !bytes_equal_nocase(args[1], names[sub]))
+        sub++;
+    if (n_args < 2)
         reply_error(reply, "ERR wrong number of arguments for 'keyspace' command");
-        return;
-    }
-    for (size_t i = 0; i < sizeof keyspace_subcommands / sizeof *keyspace_subcommands; i++) {
-        const struct keyspace_subcommand *sub = &keyspace_subcommands[i];
-        if (!bytes_equal_nocase(args[1], sub->name)) continue;
-        if (n_args < sub->args_min || n_args > sub->args_max)
-            reply_errorf(reply, "ERR wrong number of arguments for 'keyspace|%s' command",
-                         sub->name);
-        else
-            sub->run(m, observer, args, n_args, out, reply);
-        return;
-    }
-    reply_errorf(reply,
-                 "ERR unknown subcommand '%.*s' of KEYSPACE; use CREATE, ALTER, DROP, "
-                 "CANCEL, LIST or INFO",
-                 printable_len(args[1]), (const char *)args[1].at);
+    else if (sub == UNKNOWN)
+        reply_errorf(reply,
+                     "ERR unknown subcommand '%.*s' of KEYSPACE; use CREATE, ALTER, DROP, "
+                     "CANCEL, LIST or INFO",
+                     meta_printable_len(args[1]), (const char *)args[1].at);
+    else if (sub <= ALTER ? n_args < 3 : n_args != (sub == LIST ? 2u : 3u))
+        reply_errorf(reply, "ERR wrong number of arguments for 'keyspace|%s' command", names[sub]);
+    else if (sub == CREATE)
+        handle_keyspace_create(m, observer, args, n_args, out, reply);
+    else if (sub == ALTER)
+        handle_keyspace_alter(m, observer, args, n_args, out, reply);
+    else if (sub == DROP)
+        handle_keyspace_drop(m, args[2], out, reply);
+    else if (sub == CANCEL)
+        handle_keyspace_cancel(m, args[2], out, reply);
+    else if (sub == LIST)
+        handle_keyspace_list(m, reply);
+    else
+        handle_keyspace_info(m, args[2], reply);
 }
 
 /* ---- databases ---- */

@@ -169,7 +169,7 @@ static uint32_t count_reachable_servers(const struct meta *m, const struct meta_
 
     for (uint32_t i = 0; i < n; i++)
         alive += (region == NULL || bytes_equal(meta_server_region(m, ids[i]), *region)) &&
-                 (observer == NULL || observer->health(observer->ctx, ids[i]) == HEALTH_ALIVE);
+                 meta_health_of(observer, ids[i]) == HEALTH_ALIVE;
     return alive;
 }
 
@@ -219,8 +219,7 @@ static bool set_home_region(struct meta_keyspace *k, struct bytes region, struct
     }
     if (row == k->policy.n_regions) {
         buf_putf(error_text, "ERR keyspace '%s' has no replicas in region '%.*s'; its REGIONS are ",
-                 k->name.at, (int)(region.len < META_NAME_MAX ? region.len : META_NAME_MAX),
-                 (const char *)region.at);
+                 k->name.at, meta_printable_len(region), (const char *)region.at);
         regions_print(error_text, &k->policy);
         return false;
     }

@@ -33,11 +33,6 @@
  * longer than a restart takes, so that a restarting member is not replaced. */
 enum { REPLACE_ABSENT_MS = 3000 };
 
-static bool is_reachable(const struct meta_observer *observer, struct server_id id)
-{
-    return observer == NULL || observer->health(observer->ctx, id) == HEALTH_ALIVE;
-}
-
 static bool is_open_for_replacement(const struct meta_server *s)
 {
     return s->successor.v == s->id.v;
@@ -93,9 +88,8 @@ static const char *permanent_join_error(const struct meta *m, const struct meta_
 
 static bool shard_relies_on(const struct meta_shard *shard, struct server_id id)
 {
-    for (uint8_t i = 0; i < shard->n_voters; i++)
-        if (shard->voters[i].v == id.v) return true;
-    return shard->group.v != META_GROUP && meta_shard_has_member(shard, id);
+    return shard->group.v == META_GROUP ? meta_shard_has_voter(shard, id)
+                                        : meta_shard_has_member(shard, id);
 }
 
 /* Returns whether any shard relies on the data or votes of server `id`. */
@@ -115,7 +109,7 @@ static const struct meta_server *find_reachable_member(const struct meta *m,
 {
     for (uint32_t i = 0; i < m->n_servers; i++) {
         const struct meta_server *s = m->servers[i];
-        if (s != except && s->client_address.len > 0 && is_reachable(observer, s->id)) return s;
+        if (s != except && s->client_address.len > 0 && meta_is_alive(observer, s->id)) return s;
     }
     return NULL;
 }
@@ -124,10 +118,10 @@ static const struct meta_server *find_reachable_member(const struct meta *m,
 static bool has_other_reachable_replica(const struct meta_observer *observer,
                                         const struct meta_shard *shard, struct server_id id)
 {
-    for (uint8_t i = 0; i < shard->n_voters; i++)
-        if (shard->voters[i].v != id.v && is_reachable(observer, shard->voters[i])) return true;
-    for (uint8_t i = 0; i < shard->n_learners; i++)
-        if (shard->learners[i].v != id.v && is_reachable(observer, shard->learners[i])) return true;
+    struct server_id ids[2 * META_REPLICAS_MAX];
+
+    for (uint32_t i = 0, n = meta_shard_list_members(shard, ids); i < n; i++)
+        if (ids[i].v != id.v && meta_is_alive(observer, ids[i])) return true;
     return false;
 }
 
@@ -154,7 +148,7 @@ static bool is_meta_majority_reachable(const struct meta *m, const struct meta_o
     uint32_t alive = 0;
 
     for (uint8_t i = 0; i < meta_group->n_voters; i++)
-        alive += is_reachable(observer, meta_group->voters[i]);
+        alive += meta_is_alive(observer, meta_group->voters[i]);
     return alive > meta_group->n_voters / 2u;
 }
 
@@ -169,7 +163,7 @@ static bool check_member_replacement(const struct meta *m, const struct meta_obs
     const bool automatic = j->replace_lost && !is_open_for_replacement(old);
 
     if (automatic &&
-        (is_reachable(observer, old->id) || j->absent_ns < REPLACE_ABSENT_MS * NS_PER_MS)) {
+        (meta_is_alive(observer, old->id) || j->absent_ns < REPLACE_ABSENT_MS * NS_PER_MS)) {
         buf_putf(error_text,
                  "member '%s' is still reachable, or was a moment ago; --replace-lost "
                  "replaces only a member that is down",
@@ -180,7 +174,7 @@ static bool check_member_replacement(const struct meta *m, const struct meta_obs
         buf_putf(error_text, "no majority of the cluster is reachable");
         return false;
     }
-    if (is_reachable(observer, old->id)) {
+    if (meta_is_alive(observer, old->id)) {
         if (same_address)
             buf_putf(error_text, "member '%s' is still reachable at this address", name);
         else
@@ -224,14 +218,14 @@ void meta_allow_replacement(const struct meta *m, const struct meta_observer *ob
 {
     struct meta_server open = *old;
 
-    if (is_reachable(observer, old->id) && !has_predecessor(m, old->id)) {
+    if (meta_is_alive(observer, old->id) && !has_predecessor(m, old->id)) {
         reply_errorf(reply,
                      "ERR '%s' is reachable, so its data is not lost; nothing was "
                      "changed; use SERVER REMOVE to remove a running server",
                      old->name.at);
         return;
     }
-    if (!is_reachable(observer, old->id) && !is_open_for_replacement(old)) {
+    if (!meta_is_alive(observer, old->id) && !is_open_for_replacement(old)) {
         open.successor = old->id;
         record_put_server(out->effects, &open, false);
     }
@@ -243,7 +237,7 @@ bool meta_cancel_replacement(const struct meta *m, const struct meta_observer *o
 {
     for (uint32_t i = 0; i < m->n_servers; i++) {
         struct meta_server s = *m->servers[i];
-        if (!is_open_for_replacement(&s) || !is_reachable(observer, s.id)) continue;
+        if (!is_open_for_replacement(&s) || !meta_is_alive(observer, s.id)) continue;
         s.successor.v = 0;
         record_put_server(out->effects, &s, false);
         return true;
@@ -262,7 +256,7 @@ bool meta_finish_forming(const struct meta *m, const struct meta_observer *obser
     if (cluster.forming_size == 0) return false;
     for (uint32_t i = 0; i < m->n_servers; i++) {
         if (m->servers[i]->state != SERVER_ACTIVE) return false;
-        joined += is_reachable(observer, m->servers[i]->id);
+        joined += meta_is_alive(observer, m->servers[i]->id);
     }
     if (joined < cluster.forming_size) return false;
     for (uint32_t i = 0; i < m->n_shards; i++) {

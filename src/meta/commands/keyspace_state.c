@@ -66,15 +66,9 @@ static void delete_keyspace(const struct meta *m, const struct meta_observer *ob
 
 uint32_t meta_keyspace_to_close(const struct meta_keyspace *k)
 {
-    switch (k->state) {
-    case KEYSPACE_CREATING: return KEYSPACE_DEFAULT;
-    case KEYSPACE_DROPPING: return k->id;
-    case KEYSPACE_ACTIVE:
-    case KEYSPACE_REFUSED:
-    case KEYSPACE_STAGING:
-    case KEYSPACE_STATE_END: break;
-    }
-    return 0;
+    return k->state == KEYSPACE_CREATING   ? KEYSPACE_DEFAULT
+           : k->state == KEYSPACE_DROPPING ? k->id
+                                           : 0;
 }
 
 /* Returns whether every affected shard has reported that it now refuses the keys of

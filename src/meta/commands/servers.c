@@ -19,25 +19,15 @@ struct server_command {
     struct reply *reply;
 };
 
-static int printable_len(struct bytes b)
-{
-    return (int)(b.len < META_NAME_MAX ? b.len : META_NAME_MAX);
-}
-
 static const struct meta_server *require_server(const struct meta *m, struct bytes name,
                                                 struct reply *reply)
 {
     const struct meta_server *s = meta_server_by_name(m, name);
 
     if (s == NULL)
-        reply_errorf(reply, "ERR there is no server '%.*s'; see SERVER LIST", printable_len(name),
-                     (const char *)name.at);
+        reply_errorf(reply, "ERR there is no server '%.*s'; see SERVER LIST",
+                     meta_printable_len(name), (const char *)name.at);
     return s;
-}
-
-static bool is_reachable(const struct server_command *l, struct server_id id)
-{
-    return l->observer == NULL || l->observer->health(l->observer->ctx, id) == HEALTH_ALIVE;
 }
 
 /* Returns the number of servers, other than the server that is leaving, that can take
@@ -51,7 +41,7 @@ static uint32_t count_remaining_servers(const struct server_command *l, uint32_t
         const struct meta_server *s = l->m->servers[i];
         if (s->id.v == l->server.id.v || s->state != SERVER_ACTIVE) continue;
         n++;
-        *alive += is_reachable(l, s->id);
+        *alive += meta_is_alive(l->observer, s->id);
     }
     return n;
 }
@@ -70,7 +60,7 @@ static uint32_t count_remaining_region_voters(const struct server_command *l,
         const uint32_t row = regions_find_row(p, meta_text_bytes(&s->region));
         if (!regions_row_can_vote(p, row)) continue;
         n += all[row]++ < p->regions[row].count;
-        if (is_reachable(l, s->id)) *alive += up[row]++ < p->regions[row].count;
+        if (meta_is_alive(l->observer, s->id)) *alive += up[row]++ < p->regions[row].count;
     }
     return n;
 }
@@ -85,7 +75,8 @@ static uint32_t count_voters_if_server_stays(const struct server_command *l,
     const struct server_command nobody = {.m = l->m, .observer = l->observer};
     uint32_t alive;
 
-    if (s->epoch == 0 || (l->server.state == SERVER_LEAVING && !is_reachable(l, l->server.id)))
+    if (s->epoch == 0 ||
+        (l->server.state == SERVER_LEAVING && !meta_is_alive(l->observer, l->server.id)))
         return s->n_voters;
     const uint32_t n_servers = k->policy.n_regions > 0
                                    ? count_remaining_region_voters(&nobody, &k->policy, &alive)
@@ -103,12 +94,10 @@ static bool check_regions_allow_leaving(const struct server_command *l,
     const char *name = l->server.name.at;
     const uint32_t current_voters = count_voters_if_server_stays(l, k, s);
     /* After a forced failover, the server may be about to become a voter again. */
-    bool is_voter = current_voters > s->n_voters;
+
     uint32_t alive;
 
-    for (uint8_t i = 0; i < s->n_voters; i++)
-        is_voter |= s->voters[i].v == l->server.id.v;
-    if (!is_voter) return true;
+    if (current_voters <= s->n_voters && !meta_shard_has_voter(s, l->server.id)) return true;
     const uint32_t n_remaining = count_remaining_region_voters(l, &k->policy, &alive);
     const uint32_t voters = placement_voter_count(n_remaining, k->policy.replicas, sites);
     if (n_remaining == 0)
@@ -219,7 +208,7 @@ static void handle_server_replace(struct server_command *l, const struct bytes *
 
     if (next == NULL) return;
     if (next->id.v == l->server.id.v || next->state != SERVER_ACTIVE ||
-        !is_reachable(l, next->id)) {
+        !meta_is_alive(l->observer, next->id)) {
         reply_errorf(l->reply,
                      "ERR '%s' can't take over: it is unreachable, is draining, or is "
                      "the server being replaced",
@@ -237,18 +226,15 @@ static void handle_server_replace(struct server_command *l, const struct bytes *
  * again, so that the server notices that its replicas were dropped and rebuilds them. */
 static bool may_have_dropped_sites(const struct server_command *l)
 {
-    if (l->server.state != SERVER_LEAVING || is_reachable(l, l->server.id)) return false;
+    if (l->server.state != SERVER_LEAVING || meta_is_alive(l->observer, l->server.id)) return false;
     for (uint32_t i = 0; i < l->m->n_keyspaces; i++)
         if (policy_has_capability(&l->m->keyspaces[i]->policy, CAPABILITY_MERGES_WRITES))
             return true;
     return false;
 }
 
-static void handle_server_activate(struct server_command *l, const struct bytes *args,
-                                   uint32_t n_args, struct meta_change *out)
+static void handle_server_activate(struct server_command *l, struct meta_change *out)
 {
-    (void)args;
-    (void)n_args;
     if (may_have_dropped_sites(l)) {
         reply_errorf(l->reply,
                      "ERR '%s' is being removed and is unreachable, and MODE multi "
@@ -265,37 +251,34 @@ static void handle_server_activate(struct server_command *l, const struct bytes 
     reply_ok(l->reply);
 }
 
-static const struct server_subcommand {
-    const char *name;
-    uint32_t args_min, args_max;
-    void (*run)(struct server_command *l, const struct bytes *args, uint32_t n_args,
-                struct meta_change *out);
-} server_subcommands[] = {
-    {"drain", 3, 4, handle_server_drain_or_remove},
-    {"remove", 3, 4, handle_server_drain_or_remove},
-    {"replace", 3, 4, handle_server_replace},
-    {"activate", 3, 3, handle_server_activate},
-};
-
 void meta_eval_server_command(const struct meta *m, const struct meta_observer *observer,
                               const struct bytes *args, uint32_t n_args, struct meta_change *out,
                               struct reply *reply)
 {
-    for (size_t i = 0; i < sizeof server_subcommands / sizeof *server_subcommands; i++) {
-        const struct server_subcommand *sub = &server_subcommands[i];
-        if (n_args < 2 || !bytes_equal_nocase(args[1], sub->name)) continue;
-        if (n_args < sub->args_min || n_args > sub->args_max) {
-            reply_errorf(reply, "ERR wrong number of arguments for 'server|%s' command", sub->name);
-            return;
-        }
-        const struct meta_server *server = require_server(m, args[2], reply);
-        if (server == NULL) return;
-        struct server_command l = {m, observer, *server, reply};
-        sub->run(&l, args, n_args, out);
+    enum { DRAIN, REMOVE, REPLACE, ACTIVATE, UNKNOWN } sub = DRAIN;
+    static const char *const names[] = {"drain", "remove", "replace", "activate"};
+
+    while (sub < UNKNOWN && (n_args < 2 || !bytes_equal_nocase(args[1], names[sub])))
+        sub++;
+    if (sub == UNKNOWN) {
+        reply_error(
+            reply,
+            "ERR unknown subcommand of SERVER; use LIST, DRAIN, REMOVE, REPLACE or ACTIVATE");
         return;
     }
-    reply_error(reply,
-                "ERR unknown subcommand of SERVER; use LIST, DRAIN, REMOVE, REPLACE or ACTIVATE");
+    if (n_args < 3 || n_args > (sub == ACTIVATE ? 3u : 4u)) {
+        reply_errorf(reply, "ERR wrong number of arguments for 'server|%s' command", names[sub]);
+        return;
+    }
+    const struct meta_server *server = require_server(m, args[2], reply);
+    if (server == NULL) return;
+    struct server_command l = {m, observer, *server, reply};
+    if (sub == ACTIVATE)
+        handle_server_activate(&l, out);
+    else if (sub == REPLACE)
+        handle_server_replace(&l, args, n_args, out);
+    else
+        handle_server_drain_or_remove(&l, args, n_args, out);
 }
 
 /* ---- the feature level ---- */

@@ -11,49 +11,24 @@
 
 enum { CLUSTER_DIGITS = 8 };
 
-static bool skip_text(struct cursor *in, const char *text)
-{
-    const size_t len = strlen(text);
-
-    if (cursor_remaining(in) < len || memcmp(in->at, text, len) != 0) return false;
-    in->at += len;
-    return true;
-}
-
-/* Reads the bytes up to the next `end`, or up to the end of the input. */
-static struct bytes read_until(struct cursor *in, uint8_t end)
-{
-    const uint8_t *start = in->at;
-
-    while (in->at < in->end && *in->at != end)
-        in->at++;
-    return (struct bytes){start, (size_t)(in->at - start)};
-}
-
-static bool parse_cluster_prefix(struct bytes text, uint32_t *out)
-{
-    uint64_t prefix;
-
-    if (!hex_parse_number(text, CLUSTER_DIGITS, &prefix)) return false;
-    *out = (uint32_t)prefix;
-    return true;
-}
-
 bool feed_name_parse_text(struct bytes text, struct feed_name *out)
 {
+    struct bytes number, digits;
+    uint64_t cluster;
     int64_t group;
 
     if (!feed_name_has_prefix(text)) return false;
-    struct cursor in = cursor_of(text);
-    if (!skip_text(&in, "__feed__:{")) return false;
-    out->keyspace = read_until(&in, '}');
-    if (out->keyspace.len == 0 || out->keyspace.len > META_NAME_MAX || !skip_text(&in, "}:") ||
-        !parse_i64(read_until(&in, ':'), &group) || group < 0 || group > UINT32_MAX ||
-        !skip_text(&in, ":") || !parse_cluster_prefix(read_until(&in, ':'), &out->cluster))
+    if (!bytes_skip_prefix(&text, "__feed__:{") || !bytes_pop_until(&text, '}', &out->keyspace) ||
+        out->keyspace.len == 0 || out->keyspace.len > META_NAME_MAX ||
+        !bytes_skip_prefix(&text, ":") || !bytes_pop_until(&text, ':', &number) ||
+        !parse_i64(number, &group) || group < 0 || group > UINT32_MAX)
         return false;
+    const bool has_form = bytes_pop_until(&text, ':', &digits);
+    if (!hex_parse_number(has_form ? digits : text, CLUSTER_DIGITS, &cluster)) return false;
     out->group.v = (uint32_t)group;
-    out->form = skip_text(&in, ":raw") ? FEED_RAW : skip_text(&in, ":full") ? FEED_FULL : FEED_JSON;
-    return cursor_remaining(&in) == 0;
+    out->cluster = (uint32_t)cluster;
+    out->form = !has_form ? FEED_JSON : bytes_equal_str(text, "raw") ? FEED_RAW : FEED_FULL;
+    return out->form != FEED_FULL || bytes_equal_str(text, "full");
 }
 
 static uint32_t cluster_id_prefix(const struct meta *m)

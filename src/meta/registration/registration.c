@@ -302,8 +302,6 @@ void meta_eval_backup_command(const struct registration_set *set, const struct b
         return;
     }
     const struct registration *r = registration_find(set, args[2]);
-    if (r != NULL)
-        effect_encode(out->effects,
-                      &(struct effect){.kind = EFFECT_DELETE, .key = format_key(key, r)});
+    if (r != NULL) record_delete(out->effects, format_key(key, r));
     reply_int(reply, r != NULL);
 }

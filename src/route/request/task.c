@@ -146,7 +146,10 @@ static bool run_task_step(struct server *s, struct task *t)
         if (t->deadline.ns == 0 ||
             !server_request_timed_out(s, t->deadline, s->timeouts_postponed_until))
             return true;
-        t->kind->on_timeout(s, t);
+        if (t->kind->on_timeout != NULL)
+            t->kind->on_timeout(s, t);
+        else
+            reply_error(&(struct reply){&t->reply->bytes, t->resp}, t->kind->timeout_error);
     }
     finish_task(s, t);
     return false;

@@ -58,6 +58,8 @@ struct task_kind {
     bool (*step)(struct server *s, struct task *t);
     /* Called at the task's deadline. Writes a reply from what is known so far. */
     void (*on_timeout)(struct server *s, struct task *t);
+    /* The error reply at the deadline, if on_timeout is NULL. */
+    const char *timeout_error;
     /* Frees the task's resources. May be NULL. */
     void (*cleanup)(struct server *s, struct task *t);
 };

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Tests the BACKUP command in admin/backup.c over a real store. All other modules are stubs. */
 
+#include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -374,6 +375,17 @@ void client_reply_error(struct server *s, struct client_ctx *c, const char *text
     (void)s;
     (void)c;
     snprintf(fixture->error, sizeof fixture->error, "%s", text);
+}
+
+void client_reply_errorf(struct server *s, struct client_ctx *c, const char *format, ...)
+{
+    va_list args;
+
+    (void)s;
+    (void)c;
+    va_start(args, format);
+    vsnprintf(fixture->error, sizeof fixture->error, format, args);
+    va_end(args);
 }
 
 void client_reply_error_code(struct server *s, struct client_ctx *c, enum error_code error)

@@ -143,12 +143,12 @@ static void deliver_meta_leader_reply(struct stub_server *h, struct bytes text)
  * with its client, or with the task if the client has already disconnected. */
 static void shutdown_frees_pending_failover_reply_once(void **state)
 {
-    const struct meta_keyspace keyspace = {.id = 7};
     (void)state;
     for (int is_disconnected = 0; is_disconnected < 2; is_disconnected++) {
         struct stub_server *h = stub_server_new();
         struct client_ctx *c = &stub_server_open_client(h, 1)->client_ctx;
-        forced_failover_start(&h->s, c, &keyspace, (struct server_id){0});
+        forced_failover_start(&h->s, c,
+                              &(struct meta_command){.kind = META_COMMAND_FORCE, .keyspace = 7});
         submitted->replica_wait.meta_index.v = meta_applied_index + 1;
         deliver_meta_leader_reply(h, BYTES_OF("+OK\r\n"));
         assert_non_null(h->s.route->tasks.polling.first);
@@ -166,7 +166,6 @@ static void shutdown_frees_pending_failover_reply_once(void **state)
  * refuses, the client gets that error immediately. */
 static void meta_leader_refusal_is_returned_to_client(void **state)
 {
-    const struct meta_keyspace keyspace = {.id = 7};
     const struct meta_command move = {.kind = META_COMMAND_MOVE, .keyspace = 7, .server = {2}};
     (void)state;
     struct stub_server *h = stub_server_new();
@@ -178,7 +177,7 @@ static void meta_leader_refusal_is_returned_to_client(void **state)
     /* The meta leader has no keyspace with id 7. */
     forced_failover_evaluate(&h->s, &move, &change, &reply);
     assert_int_equal(effects.len, 0);
-    forced_failover_move_voter(&h->s, c, &keyspace, (struct server_id){2});
+    forced_failover_start(&h->s, c, &move);
     deliver_meta_leader_reply(h, buf_bytes(&text));
     assert_null(h->s.route->tasks.polling.first);
     stub_server_end_iteration(h, &out, SIZE_MAX);
@@ -195,13 +194,13 @@ static void meta_leader_refusal_is_returned_to_client(void **state)
  * would wrongly show the failover as complete. */
 static void failover_reply_waits_for_local_metadata_to_catch_up(void **state)
 {
-    const struct meta_keyspace keyspace = {.id = 7};
     (void)state;
     struct stub_server *h = stub_server_new();
     struct client_ctx *c = &stub_server_open_client(h, 1)->client_ctx;
     struct buf out = buf_new(&h->mem);
 
-    forced_failover_start(&h->s, c, &keyspace, (struct server_id){0});
+    forced_failover_start(&h->s, c,
+                          &(struct meta_command){.kind = META_COMMAND_FORCE, .keyspace = 7});
     submitted->replica_wait.meta_index.v = 5;
     h->s.config.limits.request_timeout_ns = NS_PER_SEC;
     meta_applied_index = 4;

@@ -158,6 +158,29 @@ def test_one_failed_disk_stops_nothing(make_cluster, library, fault):
         cluster.wait_equal_digests(keyspace)
 
 
+@pytest.mark.slow
+def test_status_names_a_hung_disk_once(make_cluster, library):
+    cluster, disks = start(make_cluster, library, 3, KEYSPACES)
+    cluster.wait_ready()
+    failed, args = cluster[0], ("status", "--server", f"127.0.0.1:{cluster[1].port}")
+    disks[0].order(HANGS, WAL, "sync")
+    provoke(failed, cluster, "disk does not respond")
+    wait_until(lambda: not led_by(failed, cluster))
+
+    def fits_one_screen():
+        result = run(*args)
+        retry_unless(result.returncode == 1 and len(result.stdout.splitlines()) <= 24,
+                     result.stdout)
+        return result.stdout
+    screen = wait_until(fits_one_screen, 30)
+    assert screen.startswith(f"server {failed.name} has a disk that does not respond: ")
+    assert screen.count("does not respond") == 1 and screen.count("disk-hung") == 1, screen
+    assert "its disk does not respond" in run(*args, "--all").stdout
+    assert "replica_impaired" in run(*args, "--json").stdout
+    disks[0].order(0)
+    wait_until(lambda: run(*args).returncode == 0, 30)
+
+
 @pytest.mark.long
 def test_all_servers_continue_while_an_unsynced_write_hangs(make_cluster, library, tmp_path):
     cluster, disks = start(make_cluster, library, 4, KEYSPACES)

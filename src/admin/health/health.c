@@ -672,7 +672,7 @@ static void name_server_problem(const struct shard_view *view, struct server_id 
                         : refusal == SHARD_TOO_FEW_REPLICAS
                             ? "has fewer followers than ACK requires"
                         : bytes_equal(problem, BYTES_OF(REFUSAL_DISK_HUNG))
-                            ? "has a disk that does not respond"
+                            ? HEALTH_CAUSE_HUNG_DISK
                             : "cannot take part in writes";
 
     if (bytes_equal(problem, BYTES_OF(REFUSAL_QUORUM_FULL)))

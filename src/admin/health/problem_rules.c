@@ -6,9 +6,11 @@
 #include "admin/health/diagnosis.h"
 #include "admin/health/name_list.h"
 #include "admin/health/threshold.h"
+#include "base/glob/glob.h"
 #include "base/minmax.h"
 #include "base/text.h"
 #include "base/utf8.h"
+#include "route/stats/report.h"
 
 enum {
     /* A server of version 0.3.0 does not report when the renewal of a certificate is overdue. */
@@ -139,11 +141,14 @@ static void check_health(struct diagnosis *d, uint32_t i)
     for (uint32_t earlier = 0; earlier < i; earlier++)
         if (health_is_same(&d->rows[earlier], row)) return;
     health_describe_problem(row, d->n_keyspaces - i, fact_text(health, "summary"), text);
+    const bool is_server_state = strcmp(row->cause, HEALTH_CAUSE_UNREACHABLE) == 0 ||
+                                 glob_match(BYTES_OF("server * " HEALTH_CAUSE_HUNG_DISK),
+                                            bytes_of_str(row->cause));
     if (row->level == HEALTH_UNWRITABLE)
         ADD(d, keyspace_unwritable, name, bytes_of_str(text), fact_text(health, "help"));
     else
         ADD(d, keyspace_degraded, name, bytes_of_str(text), fact_text(health, "help"))
-            ->is_in_tables = row->writable && strcmp(row->cause, HEALTH_CAUSE_UNREACHABLE) == 0;
+            ->is_in_tables = row->writable && is_server_state;
 }
 
 static void check_regions(struct diagnosis *d, uint32_t i)
@@ -210,7 +215,8 @@ static void check_replica(struct diagnosis *d, struct bytes replica)
     if (server == d->n_servers || !d->servers[server].is_reachable) return;
     if (problem.len > 0 && !is_covered)
         ADD(d, replica_impaired, name, NUMBER(replica, "shard"), fact_text(replica, "keyspace"),
-            problem);
+            problem)
+            ->is_in_tables = bytes_equal_str(problem, REFUSAL_DISK_HUNG);
     else if (is_lagging && !is_leader)
         ADD(d, replica_lagging, name, NUMBER(replica, "shard"), fact_text(replica, "keyspace"),
             NUMBER(replica, "lag"));

@@ -9,6 +9,7 @@
 
 #include "base/minmax.h"
 #include "host/os/memory.h"
+#include "route/stats/report.h"
 
 enum { INFO_TIMEOUT_MS = 1000, ALL_SERVERS_TIMEOUT_MS = 2000 };
 
@@ -168,7 +169,7 @@ struct snapshot_server *cluster_snapshot_find_server(const struct cluster_snapsh
     return NULL;
 }
 
-/* Counts the shards and those that each server leads, and detects hung servers. Every
+/* Counts the shards and those that each server leads, and detects hung servers and disks. Every
  * server has a replica of the meta shard, so a server that did not report on that replica counts as
  * disconnected, even if its peer connection is open.
  *
@@ -186,6 +187,7 @@ static void count_leaders_and_connected(struct cluster_snapshot *snap)
         if (s == NULL) continue;
         if (meta && bytes_start_with(row_get_text(row, "trouble"), "did not answer"))
             s->connected = false;
+        s->has_hung_disk |= row_is(row, "trouble", REFUSAL_DISK_HUNG);
         s->n_led_shards += !meta && row_is(row, "role", "leader");
     }
     for (uint32_t i = 0; i < snap->n_servers; i++)

@@ -27,7 +27,8 @@ struct snapshot_server {
     struct bytes name, address;   /* Server name and client address. */
     const struct resp_value *row; /* The server's row in SERVER LIST. */
     bool connected;               /* Whether the queried server can reach this server. */
-    uint32_t n_led_shards;        /* Number of data shards that the server leads. */
+    bool has_hung_disk;
+    uint32_t n_led_shards; /* Number of data shards that the server leads. */
     /* The server's INFO reply. Empty if the CLI cannot reach the client address. */
     struct owned_reply info;
     /* The server's own SHARD LIST reply. Fetched only from a partitioned server, whose

@@ -28,7 +28,8 @@ static const char *format_command_rate(const struct cluster_snapshot *snap,
 
 static struct bytes server_state_text(const struct diagnosis *d, const struct snapshot_server *s)
 {
-    if (s->connected) return row_get_text(s->row, "state");
+    if (s->connected)
+        return s->has_hung_disk ? BYTES_OF("disk-hung") : row_get_text(s->row, "state");
     if (diagnosis_find(d, PROBLEM_tls_failure, s->name) != NULL) return BYTES_OF("tls-error");
     if (diagnosis_find(d, PROBLEM_server_empty, s->name) != NULL) return BYTES_OF("empty");
     return s->info.reply != NULL ? BYTES_OF("partitioned") : BYTES_OF("unreachable");
@@ -47,7 +48,7 @@ static void add_server_row(struct cell_table *t, const struct cluster_snapshot *
 
     cell_text(t, "SERVER", 0, s->name);
     cell_text(t, "ADDRESS", 0, s->address);
-    cell_text(t, "STATE", ERROR_IF(!s->connected) | WARN_IF(!is_active),
+    cell_text(t, "STATE", ERROR_IF(!s->connected || s->has_hung_disk) | WARN_IF(!is_active),
               server_state_text(&snap->diagnosis, s));
     cell_text(t, "REGION", 0, row_get_text(s->row, "region"));
     cell_text(t, "ZONE", 0, row_get_text(s->row, "zone"));
@@ -185,21 +186,22 @@ static bool is_replica_healthy(const struct resp_value *row)
            !has_uncertain_role(row);
 }
 
-/* Returns whether server `name` is down. The details of its replicas then add nothing. */
-static bool is_down(const struct cluster_snapshot *snap, struct bytes name)
+/* Returns whether server `name` is down or has a hung disk. The details of its replicas then add
+ * nothing to the table of servers. */
+static bool has_failed(const struct cluster_snapshot *snap, struct bytes name)
 {
     const struct snapshot_server *s = cluster_snapshot_find_server(snap, name);
 
-    return s != NULL && !s->connected && s->info.reply == NULL;
+    return s != NULL && (s->has_hung_disk || (!s->connected && s->info.reply == NULL));
 }
 
 bool replicas_need_details(const struct cluster_snapshot *snap)
 {
     FOR_EACH_ROW (row, snap->shards.reply)
-        if (!is_replica_healthy(row) && !is_down(snap, row_get_text(row, "name"))) return true;
+        if (!is_replica_healthy(row) && !has_failed(snap, row_get_text(row, "name"))) return true;
     for (uint32_t i = 0; i < snap->sites.n; i++)
         if (snap->sites.pairs[i].lag_ms >= THRESHOLD_replica_lag_ms &&
-            !is_down(snap, snap->sites.pairs[i].to))
+            !has_failed(snap, snap->sites.pairs[i].to))
             return true;
     return false;
 }

@@ -87,6 +87,7 @@ static uint32_t first_point_arg_index(const struct command_call *call)
 /* Implements GEOADD as a ZADD in which each position is replaced by its score. */
 void eval_geoadd(const struct command_call *call)
 {
+    enum { WORK_PER_POINT = 16 };
     const uint32_t first = first_point_arg_index(call);
     struct command_call zadd = *call;
     struct geo_point p;
@@ -106,6 +107,7 @@ void eval_geoadd(const struct command_call *call)
         uint8_t *text = buf_extend(&scores, I64_TEXT_MAX);
         args[zadd.n_args++] = (struct bytes){text, format_i64((char *)text, geohash_encode(p))};
         args[zadd.n_args++] = call->args[at + 2];
+        coroutine_charge(scores.mem, WORK_PER_POINT);
     }
     if (at == call->n_args) eval_zadd(&zadd);
     mem_free(scores.mem, args, call->n_args * sizeof *args);

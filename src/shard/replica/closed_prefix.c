@@ -40,7 +40,7 @@ static void decode_closed_item(const struct item *item, struct shard_closed_pref
     out->change = item->changed_at_index;
 }
 
-static bool find_closed_prefix(struct shard *s, struct bytes name, struct shard_closed_prefix *out)
+bool shard_find_closed_prefix(struct shard *s, struct bytes name, struct shard_closed_prefix *out)
 {
     uint8_t scratch[1 + META_NAME_MAX];
     struct item item;
@@ -54,14 +54,8 @@ static bool find_closed_prefix(struct shard *s, struct bytes name, struct shard_
 
 static void add_prefix_hash(struct shard *s, struct bytes name)
 {
-    if (s->maybe_closed.count < PREFIX_HASHES_MAX) {
-        hmap_put(&s->maybe_closed, hash64(name), s);
-        return;
-    }
-    /* The in-memory set of refused key prefixes is full, mostly of prefixes that the
-     * shard serves again. Rebuild the set from the store. The store does not have `name`
-     * yet, so add that separately. */
-    closed_prefix_rebuild(s);
+    /* A full set has mostly prefixes that the shard serves again. The store lacks `name` yet. */
+    if (s->maybe_closed.count >= PREFIX_HASHES_MAX) closed_prefix_rebuild(s);
     hmap_put(&s->maybe_closed, hash64(name), s);
 }
 
@@ -106,7 +100,7 @@ static bool is_prefix_refused(struct shard *s, struct bytes name, bool writes)
 
     if (name.len > META_NAME_MAX) return false;
     if (hmap_find(&s->maybe_closed, hash64(name)) == NULL) return false;
-    if (!find_closed_prefix(s, name, &closed)) return false;
+    if (!shard_find_closed_prefix(s, name, &closed)) return false;
     return writes || closed.level == CLOSE_ALL;
 }
 
@@ -160,11 +154,6 @@ bool closed_prefix_refuses_request(struct shard *s, const struct shard_request *
 
 /* ---- closing, listing and counting ---- */
 
-bool shard_find_closed_prefix(struct shard *s, struct bytes name, struct shard_closed_prefix *out)
-{
-    return find_closed_prefix(s, name, out);
-}
-
 bool shard_next_closed_prefix(struct shard *s, struct key_position *place, uint32_t *skip,
                               struct bytes *name, struct shard_closed_prefix *out)
 {
@@ -201,7 +190,7 @@ enum shard_refusal shard_close_prefix(struct shard *s, struct bytes name, uint32
         buf_put_u32(&value, keyspace);
         buf_put_u8(&value, (uint8_t)level);
         e.value = buf_bytes(&value);
-        if (!find_closed_prefix(s, name, &old)) e.flags |= EFFECT_CREATED;
+        if (!shard_find_closed_prefix(s, name, &old)) e.flags |= EFFECT_CREATED;
     }
     effect_encode(&effects, &e);
     const enum shard_refusal refusal = shard_propose_effects(s, buf_bytes(&effects), &condition);

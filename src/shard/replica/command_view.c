@@ -480,10 +480,8 @@ static struct tree_search_cache *view_finger(void *ctx)
 /* Returns whether collections may be used, which requires that all servers support them. */
 static bool supports_collections(const struct shard *s)
 {
-    const struct meta *m = s->config.meta;
-
     if (HAS_HOOK(s, supports_collections)) return s->mode->hooks.supports_collections(s);
-    return m == NULL || m->cluster.feature_level >= META_FEATURE_COLLECTIONS;
+    return shard_has_feature(s, META_FEATURE_COLLECTIONS);
 }
 
 /* Returns whether hashes keep their fields in insertion order. They do not in MODE multi,
@@ -491,20 +489,14 @@ static bool supports_collections(const struct shard *s)
  * which cannot store the order. */
 static bool supports_hash_order(const struct shard *s)
 {
-    const struct meta *m = s->config.meta;
-
-    return mode_has(s, CAPABILITY_HASH_ORDER) &&
-           (m == NULL || m->cluster.feature_level >= META_FEATURE_HASH_ORDER);
+    return mode_has(s, CAPABILITY_HASH_ORDER) && shard_has_feature(s, META_FEATURE_HASH_ORDER);
 }
 
 /* Returns whether commands may log batch effects. MODE multi and MODE paxos replicate
  * single elements, and older servers cannot apply batch effects. */
 static bool supports_batch_effects(const struct shard *s)
 {
-    const struct meta *m = s->config.meta;
-
-    return mode_has(s, CAPABILITY_LEADER) &&
-           (m == NULL || m->cluster.feature_level >= META_FEATURE_BATCHES);
+    return mode_has(s, CAPABILITY_LEADER) && shard_has_feature(s, META_FEATURE_BATCHES);
 }
 
 bool evaluation_has_overwritten_request(const struct shard *s)
@@ -669,8 +661,7 @@ void evaluation_refresh_view(struct shard *s)
     s->view.in_paxos = mode_has(s, CAPABILITY_SLOT_OWNERS);
     s->view.orders_hashes = supports_hash_order(s);
     s->view.allows_batches = supports_batch_effects(s);
-    s->view.limits_names = s->config.meta != NULL &&
-                           s->config.meta->cluster.feature_level < META_FEATURE_LONG_NAMES;
+    s->view.limits_names = !shard_has_feature(s, META_FEATURE_LONG_NAMES);
     const uint32_t level = s->config.meta != NULL ? s->config.meta->cluster.feature_level : 0;
     s->view.old_feature_level = level < META_FEATURE_LEVEL_MAX ? level : 0;
     s->view.string_bytes_max = s->config.string_bytes_max != NULL ? *s->config.string_bytes_max : 0;

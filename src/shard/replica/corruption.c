@@ -76,17 +76,15 @@ static void emit_placeholder(struct shard *s, const struct shard_request *q, str
  * a replica with peers must be repaired instead. */
 void corruption_remove_keys_locally(struct shard *s, const struct shard_request *q)
 {
-    struct shard_reply_condition condition;
-
     if (s->mode->merge->status(s).has_peers || !corruption_is_blind_write(q)) return;
     for (uint32_t at = 0; next_corrupt_key(s, q, &at);) {
         evaluation_begin_entry(s, q->now);
         s->mode->hooks.mark_entry_local(s);
         emit_key_delete(s, q->args[0][at]);
-        evaluation_end_entry(s, READ_ANY, &condition);
+        shard_end_entry(s);
         evaluation_begin_entry(s, q->now);
         emit_placeholder(s, q, q->args[0][at]);
-        evaluation_end_entry(s, READ_ANY, &condition);
+        shard_end_entry(s);
     }
 }
 

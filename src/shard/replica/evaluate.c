@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Evaluates requests on the leader. This file decides whether a request may run, runs the
+/* Evaluates requests on the leader. This file runs the
  * commands on the newest state, proposes their effects as a log entry, and sets the reply
  * condition. shard.h defines these terms. */
 #include "base/hash.h"
@@ -24,10 +24,6 @@
 #include "shard/txn/entry_time.h"
 
 enum {
-    /* Writes wait if the uncommitted changes in memory (the overlay) exceed this size
-     * plus STAGED_FACTOR times the uncommitted log bytes. */
-    STAGED_BYTES = 64 << 20,
-    STAGED_FACTOR = 4,
     /* The buffer for building log entries is freed after use if it is larger than
      * this. */
     ENTRY_RETAINED_BYTES_MAX = 1 << 20,
@@ -35,106 +31,6 @@ enum {
     WRITE_REPLY_UNCHECKED_BYTES = 256 << 10,
     OVERTAKING_ARGS_MAX = 128,
 };
-
-static enum shard_refusal check_can_serve(const struct shard *s)
-{
-    if (UNLIKELY(s->steps.is_suspended) && s->is_ready) return SHARD_BUSY;
-    if (HAS_HOOK(s, check_can_serve)) {
-        const enum shard_refusal refusal = s->mode->hooks.check_can_serve(s);
-        if (refusal != SHARD_ACCEPTED) return refusal;
-    }
-    if (s->is_ready) return UNLIKELY(s->is_withheld) ? SHARD_BUSY : SHARD_ACCEPTED;
-
-    struct raft_info info;
-    raft_info(s->raft, &info);
-    if (shard_is_halted(s) && (info.role == RAFT_LEADER || info.config.n_voters == 1))
-        return shard_service(s) == SERVICE_LAST_RESORT ? SHARD_CORRUPT : SHARD_BUSY;
-    if (info.role == RAFT_LEADER) return SHARD_NOT_READY;
-    if (info.needs_repair && info.config.n_voters == 1) return SHARD_LOG_CORRUPT;
-    return SHARD_NOT_LEADER;
-}
-
-/* Returns whether the uncommitted changes in memory (the overlay) are too large. Raft's
- * limit on uncommitted log bytes is not enough, because a small entry can change whole
- * pages of a collection. */
-static bool is_overlay_too_large(const struct shard *s)
-{
-    const uint64_t bytes = store_staged_bytes(s->store);
-
-    return bytes > STAGED_BYTES &&
-           bytes - STAGED_BYTES > STAGED_FACTOR * raft_uncommitted_bytes(s->raft);
-}
-
-static bool has_write_command(const struct shard_request *q)
-{
-    for (uint32_t i = 0; i < q->n_commands; i++)
-        if (q->commands[i]->flags & CF_WRITE) return true;
-    return false;
-}
-
-static bool may_add_data(const struct shard_request *q)
-{
-    for (uint32_t i = 0; i < q->n_commands; i++)
-        if (command_may_add_data(q->commands[i], q->args[i], q->n_args[i])) return true;
-    return false;
-}
-
-/* Decides whether a write may run, must wait or is refused while memory or disk space is scarce.
- * One shard's part of a cross-shard transaction never waits here, because the other shards hold
- * locks. Such a transaction waits before it starts instead. */
-static enum shard_refusal check_write_under_pressure(const struct shard *s,
-                                                     const struct shard_request *q)
-{
-    const bool grows = may_add_data(q);
-
-    if (grows && (q->log_full || s->storage.disk_full)) return SHARD_DISK_FULL;
-    if (grows && (q->pressure & PRESSURE_FULL)) return SHARD_NO_MEMORY;
-    if (q->is_cross_shard) return SHARD_ACCEPTED;
-    if (q->log_behind) return q->log_full ? SHARD_BACKLOG_FULL : SHARD_THROTTLED;
-    if (q->pressure & PRESSURE_AWAITS_CHECKPOINT) return SHARD_THROTTLED;
-    if (grows && (q->pressure & PRESSURE_DELAYS_GROWTH)) return SHARD_THROTTLED;
-    const bool commits = s->next_entry.is_open || raft_uncommitted_bytes(s->raft) > 0;
-    return commits && (q->pressure & PRESSURE_AWAITS_COMMIT) ? SHARD_THROTTLED : SHARD_ACCEPTED;
-}
-
-static enum shard_refusal check_can_propose(const struct shard *s, const struct shard_request *q)
-{
-    switch (raft_may_propose(s->raft)) {
-    case RAFT_PROPOSED: break;
-    case RAFT_NOT_LEADER: return SHARD_NOT_LEADER;
-    case RAFT_TRANSFERRING: return SHARD_BUSY;
-    /* If the followers are responding but slow, delay the write instead of refusing
-     * it. */
-    case RAFT_UNCOMMITTED_LIMIT:
-        return raft_has_quorum_contact(s->raft) ? SHARD_THROTTLED : SHARD_BACKLOG_FULL;
-    case RAFT_TOO_FEW_FOLLOWERS:
-        if (!mirror_waives_ack(s)) return SHARD_TOO_FEW_REPLICAS;
-        break;
-    }
-    if (UNLIKELY(is_overlay_too_large(s))) return SHARD_THROTTLED;
-    if (q->is_clock_skewed && mode_merges_writes(s) && s->mode->merge->status(s).orders_by_time)
-        return SHARD_CLOCK_SKEWED;
-    if (LIKELY((q->pressure & ~PRESSURE_DRAINING) == 0 && !q->log_full && !q->log_behind &&
-               !s->storage.disk_full))
-        return SHARD_ACCEPTED;
-    return q->log_full && !q->log_low ? SHARD_DISK_FULL : check_write_under_pressure(s, q);
-}
-
-static enum shard_refusal check_can_write(const struct shard *s, const struct shard_request *q)
-{
-    const enum shard_refusal refusal = check_can_propose(s, q);
-
-    if (LIKELY(s->evict.state == NULL) || refusal != SHARD_ACCEPTED || !has_write_command(q))
-        return refusal;
-    return admit_check_request(s, q);
-}
-
-enum shard_refusal shard_check_can_write(const struct shard *s, const struct shard_request *q)
-{
-    const enum shard_refusal refusal = check_can_serve(s);
-
-    return refusal == SHARD_ACCEPTED ? check_can_write(s, q) : refusal;
-}
 
 bool evaluation_is_key_expired(struct shard *s, struct bytes key, struct wall_time now)
 {
@@ -212,7 +108,8 @@ void evaluation_undo_suspended(struct shard *s, const struct shard_request *q, s
 static enum error_code out_of_space_error(const struct shard *s, const struct shard_request *q)
 {
     if (q->log_full || s->storage.disk_full) return ERROR_FULL_DISK;
-    if (UNLIKELY(s->evict.state != NULL) && has_write_command(q) && admit_refuses_script(s, q))
+    if (UNLIKELY(s->evict.state != NULL) && shard_request_has_flag(q, CF_WRITE) &&
+        admit_refuses_script(s, q))
         return ERROR_OOM;
     if (LIKELY((q->pressure & (PRESSURE_FULL | PRESSURE_DELAYS_GROWTH)) == 0)) return ERROR_NONE;
     return q->is_cross_shard && !(q->pressure & PRESSURE_FULL) ? ERROR_NONE : ERROR_FULL_MEMORY;
@@ -357,7 +254,7 @@ static bool run_commands(struct shard *s, const struct shard_request *q, struct 
     const struct usage_scope usage = {.table = q->usage, .group = s->config.group};
     const bool is_compound = is_compound_write(q);
     bool stopped = false;
-    if (may_write_now && has_write_command(q) && UNLIKELY(shard_is_corrupt(s)))
+    if (may_write_now && shard_request_has_flag(q, CF_WRITE) && UNLIKELY(shard_is_corrupt(s)))
         corruption_replace_keys(s, q);
     if (UNLIKELY(s->notify.events != NULL)) s->notify.events->origins = cursor_of(q->origins);
     if (q->is_exec) reply_array(reply, q->n_commands);
@@ -849,7 +746,7 @@ static inline enum shard_refusal check_keys_are_available(struct shard *s,
 
 enum shard_refusal evaluation_check_can_run(struct shard *s, const struct shard_request *q)
 {
-    const enum shard_refusal refusal = check_can_serve(s);
+    const enum shard_refusal refusal = admission_check_replica(s);
 
     return refusal == SHARD_ACCEPTED ? check_keys_are_available(s, q) : refusal;
 }
@@ -860,7 +757,7 @@ static inline enum shard_refusal check_can_run(struct shard *s, const struct sha
     const enum shard_refusal refusal = evaluation_check_can_run(s, q);
 
     if (LIKELY(refusal != SHARD_KEYS_LOCKED)) return refusal;
-    const bool ignores_locks = has_write_command(q)
+    const bool ignores_locks = shard_request_has_flag(q, CF_WRITE)
                                    ? IS_MUTANT(s->config.mutant, txn_overwrite)
                                    : IS_MUTANT(s->config.mutant, txn_look) && q->n_watches > 0;
     return ignores_locks ? SHARD_ACCEPTED : refusal;
@@ -872,7 +769,7 @@ enum shard_refusal evaluation_run_admitted(struct shard *s, const struct shard_r
                                            bool may_write_now)
 {
     if (HAS_HOOK(s, run_request)) return s->mode->hooks.run_request(s, q, reply, condition);
-    if (q->request_id.len > 0 && has_write_command(q))
+    if (q->request_id.len > 0 && shard_request_has_flag(q, CF_WRITE))
         return run_deduplicated(s, q, reply, condition);
     if (lock_acquire_must_wait(s, q)) return SHARD_AWAITS_LOCK;
     if (can_share_entry(s, q)) {
@@ -966,9 +863,10 @@ static enum shard_refusal run_request(struct shard *s, const struct shard_reques
     if (HAS_HOOK(s, is_behind_request) && s->mode->hooks.is_behind_request(s, q))
         return SHARD_BEHIND;
     bool may_write_now = true;
-    refusal = check_can_write(s, q);
+    refusal = admission_check_write(s, q);
     if (refusal != SHARD_ACCEPTED) {
-        if (has_write_command(q) || shard_request_has_expired_key(s, q)) return refusal;
+        if (shard_request_has_flag(q, CF_WRITE) || shard_request_has_expired_key(s, q))
+            return refusal;
         if (is_too_late_to_read(s, q->read)) return SHARD_BUSY;
         may_write_now = false; /* A read can proceed even though writes are refused. */
     }
@@ -1031,11 +929,8 @@ void shard_set_staged_callback(struct shard *s, shard_staged_fn *staged, void *c
 enum shard_refusal shard_propose_effects(struct shard *s, struct bytes effects,
                                          struct shard_reply_condition *condition)
 {
-    const enum shard_refusal refusal = check_can_serve(s);
+    const enum shard_refusal refusal = shard_check_can_log(s);
     if (refusal != SHARD_ACCEPTED) return refusal;
-    static const struct shard_request none = {.n_commands = 0};
-    const enum shard_refusal write_refusal = check_can_write(s, &none);
-    if (write_refusal != SHARD_ACCEPTED) return write_refusal;
 
     evaluation_begin_entry(s, s->wall);
     if (HAS_HOOK(s, mark_entry_local)) s->mode->hooks.mark_entry_local(s);

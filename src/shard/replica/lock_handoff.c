@@ -87,11 +87,10 @@ static void end_handoff(struct shard *s)
 static bool log_lock_batch(struct shard *s)
 {
     struct lock_handoff *c = &s->locks.handoff;
-    struct shard_reply_condition condition;
 
     evaluation_begin_entry(s, s->wall);
     const bool more = lock_emit_remaining_times(s, &c->place, &c->skip, BATCH_LOCKS);
-    evaluation_end_entry(s, READ_ANY, &condition);
+    shard_end_entry(s);
     if (++c->n_batches % WINDOW_BATCHES == 0) c->awaited_index = raft_last_index(s->raft);
     c->deadline = handoff_deadline(s);
     return more;

@@ -228,6 +228,10 @@ static inline bool corruption_was_encountered(const struct shard *s)
     return UNLIKELY(store_read_failure_count(s->store) != s->eval.failures_before);
 }
 
+/* Returns why the replica can serve no request now, or SHARD_ACCEPTED (admission.c). */
+enum shard_refusal admission_check_replica(const struct shard *s);
+/* Returns why a replica that serves requests cannot log the writes of `q` now, or SHARD_ACCEPTED. */
+enum shard_refusal admission_check_write(const struct shard *s, const struct shard_request *q);
 /* Returns the refusal for a request that was abandoned, or whose read has failed. */
 enum shard_refusal evaluation_failed_read_refusal(struct shard *s, const struct shard_request *q);
 /* Returns whether the command is SET, or a command without CF_FAST that moves one list element. */

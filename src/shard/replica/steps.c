@@ -507,11 +507,6 @@ bool steps_defer_job(struct shard *s, int error)
     return true;
 }
 
-static void wake_by(struct shard_out *out, struct instant at)
-{
-    if (out->wake.ns == 0 || at.ns < out->wake.ns) out->wake = at;
-}
-
 /* Cancels an evaluation whose fetch is too slow. Otherwise schedules the next check. */
 static void limit_fetch_wait(struct shard *s, struct shard_out *out)
 {
@@ -521,7 +516,7 @@ static void limit_fetch_wait(struct shard *s, struct shard_out *out)
     if (s->now.ns < deadline.ns) {
         /* Most other work of the replica cannot continue, but asks for the next iteration. */
         if (out->wake.ns != 0 && out->wake.ns <= s->now.ns) out->wake.ns = s->now.ns + NS_PER_MS;
-        wake_by(out, deadline);
+        shard_out_wake_by(out, deadline);
         return;
     }
     s->steps.stalled_ticket = r->q.ticket;
@@ -536,7 +531,7 @@ void steps_on_iteration(struct shard *s, struct shard_out *out)
     if (l->is_suspended && !is_still_valid(s, l->request)) steps_cancel(s);
     if (l->is_suspended && awaits_fetch(s)) limit_fetch_wait(s, out);
     if (l->is_resting && s->now.ns < l->rests_until.ns)
-        wake_by(out, l->rests_until);
+        shard_out_wake_by(out, l->rests_until);
     else if (l->is_resting)
         replica_budget_enqueue(s);
     if (l->staged_index.v > raft_last_index(s->raft).v) l->staged_index.v = 0;

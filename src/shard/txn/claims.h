@@ -1,8 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The in-memory transaction state of one shard, which txn.c and reservation.c share. */
+/* The in-memory transaction state of one shard, which txn.c, claims.c and reservation.c share. */
 #pragma once
 
 #include "shard/txn/record_numbers.h"
+#include "shard/txn/reservation.h"
 
 enum { COMMIT_INDEXES_MAX = 1024, LONG_LISTS_MAX = 16 };
 
@@ -38,6 +39,14 @@ struct shard_txns {
 void claims_init(struct shard *s);
 /* Returns the key under which a transaction id is stored in hash tables. */
 uint64_t txn_id_hash(const struct txn_id *id);
+
+/* ---- claims.c ---- */
+/* Returns the claims that the request asks to reserve. */
+static inline struct bytes claims_to_reserve(const struct shard_request *q)
+{
+    return q->reservation != NULL ? q->reservation->claims : BYTES_OF("");
+}
+
 /* Appends the key locks (claims) that the request needs, one u64 per key. A key that is both read
  * and written gets a write lock. If `is_in_steps`, the caller may be suspended. */
 void claims_collect(const struct shard *s, const struct shard_request *q, struct buf *out,
@@ -49,6 +58,8 @@ void claims_lock_keys(struct shard *s, struct bytes claims);
 void claims_unlock_keys(struct shard *s, struct bytes claims);
 /* Wakes the requests that can proceed because `claims` were released. */
 void claims_wake_waiters(struct shard *s, struct bytes claims);
+/* Removes all requests from the queues, without waking them. */
+void claims_free_waiters(struct shard *s);
 
 /* ---- reservation.c ---- */
 struct reservation;

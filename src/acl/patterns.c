@@ -6,6 +6,7 @@
 
 #include "base/glob/glob.h"
 #include "base/glob/glob_set.h"
+#include "base/sort.h"
 #include "data/effect.h"
 
 struct acl_pattern *pattern_set_find(const struct pattern_set *set, struct bytes text)
@@ -96,22 +97,15 @@ struct subtree {
     struct acl_pattern **first, **end;
 };
 
-static int compare_prefixes(const void *a, const void *b)
+static struct bytes literal_prefix(const struct acl_pattern *p)
 {
-    const struct acl_pattern *p = *(struct acl_pattern *const *)a;
-    const struct acl_pattern *q = *(struct acl_pattern *const *)b;
-
-    return bytes_compare((struct bytes){p->text.at, p->prefix_len},
-                         (struct bytes){q->text.at, q->prefix_len});
+    return (struct bytes){p->text.at, p->prefix_len};
 }
 
-static uint32_t common_prefix_len(const struct acl_pattern *p, const struct acl_pattern *q)
+static int compare_prefixes(const void *a, const void *b)
 {
-    uint32_t n = 0;
-
-    while (n < p->prefix_len && n < q->prefix_len && p->text.at[n] == q->text.at[n])
-        n++;
-    return n;
+    return bytes_compare(literal_prefix(*(struct acl_pattern *const *)a),
+                         literal_prefix(*(struct acl_pattern *const *)b));
 }
 
 /* Fills node `at` and appends its children, which inherit the node's candidates. */
@@ -120,7 +114,8 @@ static void build_trie_node(struct pattern_set *set, struct mem *mem, struct sub
 {
     struct pattern_node *node = &set->nodes[at];
     struct acl_pattern **p = subtrees[at].first, **const end = subtrees[at].end;
-    const uint32_t position = common_prefix_len(*p, end[-1]);
+    const uint32_t position = (uint32_t)bytes_common_prefix_len(literal_prefix(*p),
+                                                                literal_prefix(end[-1]));
 
     for (; p < end && (*p)->prefix_len == position; p++) {
         (*p)->next_candidate = node->longest;

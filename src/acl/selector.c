@@ -142,9 +142,7 @@ static void reset_command_rules(struct acl_selector *s, struct mem *mem, bool st
 {
     for (uint32_t i = 0; i < s->n_rules; i++)
         buf_free(&s->rules[i].text);
-    mem_free(mem, s->rules, s->n_rules * sizeof *s->rules);
-    s->rules = NULL;
-    s->n_rules = 0;
+    resize_command_rules(s, mem, 0);
     s->starts_from_all = starts_from_all;
 }
 

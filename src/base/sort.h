@@ -25,3 +25,18 @@ uint64_t sort_key_of_text(struct bytes text);
 /* Returns the length of the common prefix of two texts. A prefix that all texts share is useless in
  * their sort keys. */
 size_t bytes_common_prefix_len(struct bytes a, struct bytes b);
+
+/* Orders two uint64_t for qsort(). */
+static inline int sort_compare_u64(const void *a, const void *b)
+{
+    const uint64_t x = *(const uint64_t *)a, y = *(const uint64_t *)b;
+
+    return (x > y) - (x < y);
+}
+/* Orders two uint32_t, or structs that begin with one, for qsort() and bsearch(). */
+static inline int sort_compare_u32(const void *a, const void *b)
+{
+    const uint32_t x = *(const uint32_t *)a, y = *(const uint32_t *)b;
+
+    return (x > y) - (x < y);
+}

@@ -20,6 +20,11 @@ static size_t parse_digits(struct bytes b, uint64_t *out)
     return n;
 }
 
+bool parse_u64(struct bytes b, uint64_t *out)
+{
+    return b.len > 0 && parse_digits(b, out) == b.len;
+}
+
 bool parse_i64(struct bytes b, int64_t *out)
 {
     const bool minus = b.len > 0 && b.at[0] == '-';

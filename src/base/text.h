@@ -8,6 +8,8 @@
  * leading zeros, plus sign or "-0". Returns false and leaves `*out` unchanged if the text
  * is malformed or the number overflows. */
 MUST_USE bool parse_i64(struct bytes b, int64_t *out);
+/* Parses decimal digits, which may have leading zeros. */
+MUST_USE bool parse_u64(struct bytes b, uint64_t *out);
 
 /* Works like parse_i64(), but refuses a negative number. */
 MUST_USE bool parse_nonnegative_i64(struct bytes b, uint64_t *out);

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Executes the subcommands of ACL that only read the users. */
-#include "client/acl_command.h"
+#include "client/client.h"
 
 #include "base/hex.h"
 #include "base/text.h"
@@ -26,14 +26,6 @@ static void reply_error_quoting_arg(struct reply *r, const char *before, const s
     reply_errorf(r, "ERR %s '%.*s'%s", before,
                  (int)(arg.len < QUOTED_BYTES_MAX ? arg.len : QUOTED_BYTES_MAX),
                  arg.len > 0 ? (const char *)arg.at : "", after);
-}
-
-static void reply_too_many_arguments(struct reply *r, struct bytes subcommand)
-{
-    reply_errorf(r,
-                 "ERR unknown subcommand or wrong number of arguments for '%.*s'. Try ACL "
-                 "HELP.",
-                 (int)subcommand.len, (const char *)subcommand.at);
 }
 
 static void acl_getuser_command(const struct server *s, struct reply *r, struct bytes name)
@@ -69,7 +61,7 @@ static void acl_cat_command(struct reply *r, const struct bytes *args, uint32_t 
     uint32_t n = 0;
 
     if (n_args > 3) {
-        reply_too_many_arguments(r, args[1]);
+        reply_errorf(r, ACL_ARITY_ERROR, BYTES_ARGS(args[1]));
         return;
     }
     if (n_args == 2) {
@@ -97,7 +89,7 @@ static void acl_genpass_command(const struct server *s, struct reply *r, const s
     int64_t bits = GENPASS_BITS_DEFAULT;
 
     if (n_args > 3) {
-        reply_too_many_arguments(r, args[1]);
+        reply_errorf(r, ACL_ARITY_ERROR, BYTES_ARGS(args[1]));
     } else if (n_args == 3 && !parse_i64(args[2], &bits)) {
         reply_error(r, "ERR value is not an integer or out of range");
     } else if (bits <= 0 || bits > GENPASS_BITS_MAX) {

@@ -7,7 +7,6 @@
 #include "base/mutation.h"
 #include "base/text.h"
 #include "client/events.h"
-#include "meta/record.h"
 #include "peer/peer.h"
 
 enum {
@@ -87,9 +86,8 @@ void admin_tunnels_free(struct server *s)
 static bool send_tunnel_message(struct server *s, struct tunnel_key key,
                                 enum tunnel_message_kind kind, uint64_t number, struct bytes chunk)
 {
-    size_t start;
     struct buf *body = peer_message_begin(s, key.peer, (struct group_id){META_GROUP},
-                                          MESSAGE_ADMIN_TUNNEL, &start);
+                                          MESSAGE_ADMIN_TUNNEL);
 
     if (body == NULL) return false;
     buf_put_u8(body, (uint8_t)kind);
@@ -97,7 +95,7 @@ static bool send_tunnel_message(struct server *s, struct tunnel_key key,
     buf_put_u64(body, key.id);
     buf_put_u64(body, number);
     if (chunk.len > 0) buf_put(body, chunk.at, chunk.len);
-    peer_message_end(s, key.peer, start);
+    peer_message_end(s, key.peer);
     return true;
 }
 

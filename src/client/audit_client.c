@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Describes connections and commands for the audit log. See audit_client.h. */
-#include "client/audit_client.h"
+/* Records the connections and commands of clients in the audit log (context/audit.h). The server
+ * that a client is connected to writes the lines, whichever server executes the command. */
+#include "client/client.h"
+#include "context/audit.h"
 
 #include "acl/user.h"
 #include "base/json.h"

@@ -6,14 +6,7 @@
  * The unparsed bytes stay in `input`. When `input` grows, the server stops reading from the
  * socket, and TCP flow control slows the client down. `input` may grow much larger while the
  * client has replies to read, because many clients send a whole pipeline before they read
- * anything.
- *
- * Extra connections: the server accepts CLIENTS_OVER_LIMIT_MAX connections beyond maxclients,
- * so that an operator can still connect. An extra connection may run administrative
- * commands. Its first data command (PING counts as one) gets the error "max number of
- * clients reached", unless another client has left meanwhile. An extra connection that
- * sends nothing gets the same error. When all extra places are taken, the connection that
- * has been idle longest is closed. */
+ * anything. */
 #include "client/client.h"
 
 #include <stddef.h>
@@ -21,11 +14,11 @@
 
 #include "base/minmax.h"
 #include "client/admin_tunnel.h"
-#include "client/audit_client.h"
 #include "client/auth.h"
+#include "client/connection_limits.h"
 #include "client/events.h"
 #include "client/multi.h"
-#include "client/unauthenticated.h"
+#include "context/audit.h"
 #include "feed/feed.h"
 #include "peer/clock_sync.h"
 #include "route/publish.h"
@@ -54,8 +47,6 @@ enum {
     /* Maximum total size of one client's unfinished requests. The last request may take
      * the total above this limit. */
     PENDING_COMMAND_BYTES_MAX = 64 << 20,
-    /* A connection beyond maxclients must send its first command within this time. */
-    OVER_MAXCLIENTS_IDLE_MS = 500,
 };
 
 /* ---- creating and removing clients ---- */
@@ -77,18 +68,14 @@ static void free_client_replies(struct server *s, struct client *c)
     c->client_ctx.last_reply = NULL;
 }
 
-static void client_free(struct server *s, struct client *c)
+void client_free_if_unused(struct server *s, struct client *c)
 {
+    if (!c->client_ctx.is_disconnected || c->is_sending || c->client_ctx.needs_flush ||
+        c->client_ctx.needs_parse)
+        return;
     free_client_replies(s, c);
     hmap_remove(&s->client->by_conn, c->client_ctx.conn.v);
     mem_free(s->mem, c, sizeof *c);
-}
-
-void client_free_if_unused(struct server *s, struct client *c)
-{
-    if (c->client_ctx.is_disconnected && !c->is_sending && !c->client_ctx.needs_flush &&
-        !c->client_ctx.needs_parse)
-        client_free(s, c);
 }
 
 /* Detaches the pending replies from a client that is being removed. Running requests keep
@@ -114,17 +101,6 @@ static void detach_client_replies(struct server *s, struct client *c)
     }
 }
 
-static void unmark_over_maxclients(struct server *s, struct client *c)
-{
-    uint32_t i = 0;
-
-    if (!c->is_over_maxclients) return;
-    c->is_over_maxclients = false;
-    while (s->client->over_maxclients[i] != c)
-        i++;
-    s->client->over_maxclients[i] = s->client->over_maxclients[--s->client->n_over_maxclients];
-}
-
 static void client_remove(struct server *s, struct client *c)
 {
     check(!c->client_ctx.is_disconnected);
@@ -132,16 +108,10 @@ static void client_remove(struct server *s, struct client *c)
     c->client_ctx.is_disconnected = true;
     if (audit_is_on(s)) audit_client_connection(s, c);
     caller_remove_client(s, &c->client_ctx);
-    if (c->prev != NULL)
-        c->prev->next = c->next;
-    else
-        s->client->first = c->next;
-    if (c->next != NULL)
-        c->next->prev = c->prev;
-    else
-        s->client->last = c->prev;
+    *(c->prev != NULL ? &c->prev->next : &s->client->first) = c->next;
+    *(c->next != NULL ? &c->next->prev : &s->client->last) = c->prev;
     s->client->n--;
-    unmark_over_maxclients(s, c);
+    over_maxclients_remove(s, c);
     if (s->client->shared_input_client == c) s->client->shared_input_client = NULL;
 
     if (c->exec_steps != NULL) exec_steps_free(s, c);
@@ -217,17 +187,14 @@ void clients_compute_stats(const struct server *s, struct client_connection_stat
         out->n_blocked += c->client_ctx.awaits_command || c->client_ctx.awaits_all_replies ||
                           c->delay == DELAY_PAUSE;
         out->n_awaiting_space += c->client_ctx.awaits_space || c->wide_reads.is_waiting;
-        if (c->input.len - c->input_offset > out->input_bytes_max)
-            out->input_bytes_max = c->input.len - c->input_offset;
-        if (c->client_ctx.pending_reply_bytes > out->output_bytes_max)
-            out->output_bytes_max = c->client_ctx.pending_reply_bytes;
+        out->input_bytes_max = max_u64(out->input_bytes_max, c->input.len - c->input_offset);
+        out->output_bytes_max = max_u64(out->output_bytes_max, c->client_ctx.pending_reply_bytes);
     }
 }
 
 void clients_free(struct server *s)
 {
-    uint64_t at = 0, key;
-    void *value;
+    struct client *c;
 
     /* Ending a lock wait passes a result to a task, so the tasks must still exist. */
     for (uint32_t i = 0; i < s->n_groups; i++)
@@ -242,8 +209,8 @@ void clients_free(struct server *s)
     free_orphaned_replies(s);
     s->route->clients_to_flush = NULL;
     s->route->clients_to_parse = NULL;
-    while (hmap_next(&s->client->by_conn, &at, &key, &value)) {
-        struct client *c = value;
+    /* Removing a client modifies the hash table, so each search starts at the beginning. */
+    for (uint64_t at = 0; (c = hmap_next_value(&s->client->by_conn, &at)) != NULL; at = 0) {
         c->is_sending = c->client_ctx.needs_flush = c->client_ctx.needs_parse = false;
         /* Clear the flag so that the client's waiting requests are not completed, because their
          * replies are freed here. */
@@ -253,8 +220,6 @@ void clients_free(struct server *s)
             client_free_if_unused(s, c);
         else
             client_remove(s, c);
-        /* Removing a client has modified the hash table, so restart the iteration. */
-        at = 0;
     }
     if (s->client->shared_input != NULL) mem_free(s->mem, s->client->shared_input, RECEIVE_BYTES);
     pending_reply_pool_free(s);
@@ -263,8 +228,7 @@ void clients_free(struct server *s)
     mem_free(s->mem, s->client, sizeof *s->client);
 }
 
-static void schedule_close(struct server *s, struct client *c, enum server_log_level level,
-                           const char *why)
+void client_close_async(struct server *s, struct client *c, const char *why)
 {
     if (c->close_asap || c->client_ctx.is_disconnected) return;
     c->close_asap = true;
@@ -272,103 +236,24 @@ static void schedule_close(struct server *s, struct client *c, enum server_log_l
     blocked_unblock_client(s, &c->client_ctx, UNBLOCK_DISCONNECTED);
     feed_unblock(s, &c->client_ctx, UNBLOCK_DISCONNECTED);
     notice_log_event(s, NOTICE_CLIENT_CLOSED, notice_subject_of_address(c->client_ctx.address, why),
-                     level, "disconnected client %llu at %s: %s (name '%s', %llu bytes buffered)",
+                     LOG_WARNING,
+                     "disconnected client %llu at %s: %s (name '%s', %llu bytes buffered)",
                      (unsigned long long)c->client_ctx.id, c->client_ctx.address, why,
                      c->client_ctx.name, (unsigned long long)client_buffer_bytes(c));
     client_schedule_flush(s, &c->client_ctx);
 }
 
-void client_close_async(struct server *s, struct client *c, const char *why)
+void client_fail_and_close(struct server *s, struct client *c, const char *error)
 {
-    schedule_close(s, c, LOG_WARNING, why);
-}
-
-/* Queues a final error after the replies to earlier commands, and marks the connection
- * for closing. */
-static void fail_and_close(struct server *s, struct client *c, const char *error)
-{
-    struct reply r = immediate_reply_begin(&c->client_ctx);
-
-    reply_error(&r, error);
-    immediate_reply_end(s, &c->client_ctx);
+    client_reply_error_keep_multi(s, &c->client_ctx, error);
     calls_count_errors(s, error, 1);
     c->close_after_reply = true;
-}
-
-/* ---- connections beyond maxclients ---- */
-
-static void refuse_over_maxclients(struct server *s, struct client *c)
-{
-    unmark_over_maxclients(s, c);
-    if (c->close_after_reply || c->close_asap) return;
-    s->stats.rejected++;
-    fail_and_close(s, c, "ERR max number of clients reached");
-}
-
-static void mark_over_maxclients(struct server *s, struct client *c)
-{
-    if (s->client->n_over_maxclients == CLIENTS_OVER_LIMIT_MAX) {
-        struct client *longest_idle = s->client->over_maxclients[0];
-        for (uint32_t i = 1; i < s->client->n_over_maxclients; i++)
-            if (s->client->over_maxclients[i]->last_active_at.ns < longest_idle->last_active_at.ns)
-                longest_idle = s->client->over_maxclients[i];
-        refuse_over_maxclients(s, longest_idle);
-    }
-    c->is_over_maxclients = true;
-    s->client->over_maxclients[s->client->n_over_maxclients++] = c;
-}
-
-/* Decides whether a connection beyond maxclients may run a command. Only administrative
- * commands are allowed, unless another client has left. If the command is not allowed,
- * queues a final error and returns true. */
-static bool refuse_if_over_maxclients(struct server *s, struct client *c,
-                                      const struct command *command)
-{
-    const uint32_t data_command_flags = CF_SHARD | CF_FANOUT | CF_KEYLESS;
-
-    if (s->client->n - s->client->n_over_maxclients < s->config.limits.clients_max) {
-        unmark_over_maxclients(s, c);
-        return false;
-    }
-    if (command == NULL || !(command->flags & data_command_flags) || (command->flags & CF_HELP))
-        return false;
-    refuse_over_maxclients(s, c);
-    return true;
-}
-
-static void refuse_idle_over_maxclients(struct server *s)
-{
-    for (uint32_t i = s->client->n_over_maxclients; i > 0; i--) {
-        struct client *c = s->client->over_maxclients[i - 1];
-        if (c->client_ctx.commands_total == 0 &&
-            s->now.ns > c->created_at.ns + OVER_MAXCLIENTS_IDLE_MS * NS_PER_MS)
-            refuse_over_maxclients(s, c);
-    }
-}
-
-void server_lower_maxclients(struct server *s, uint32_t clients_max)
-{
-    if (clients_max >= s->config.limits.clients_max) return;
-    s->config.limits.clients_max = clients_max;
-    server_log(s, LOG_WARNING,
-               "lowered maxclients to %u: this process cannot open more files (raise `ulimit "
-               "-n`, or LimitNOFILE of the systemd unit)",
-               clients_max);
-}
-
-void server_on_client_refused(struct server *s)
-{
-    s->stats.connections++;
-    s->stats.rejected++;
 }
 
 static void client_link(struct server *s, struct client *c)
 {
     c->prev = s->client->last;
-    if (s->client->last != NULL)
-        s->client->last->next = c;
-    else
-        s->client->first = c;
+    *(c->prev != NULL ? &c->prev->next : &s->client->first) = c;
     s->client->last = c;
     s->client->n++;
     hmap_put(&s->client->by_conn, c->client_ctx.conn.v, c);
@@ -378,9 +263,6 @@ void server_on_client_open(struct server *s, struct conn_id conn, struct bytes a
                            bool is_local_socket)
 {
     struct client *c = mem_alloc_zeroed(s->mem, sizeof *c);
-    const size_t len = address.len < sizeof c->client_ctx.address
-                           ? address.len
-                           : sizeof c->client_ctx.address - 1;
 
     c->client_ctx.conn = conn;
     c->client_ctx.id = ++s->client->next_client_id;
@@ -391,7 +273,7 @@ void server_on_client_open(struct server *s, struct conn_id conn, struct bytes a
     c->watch_databases = buf_new(s->mem);
     resp_parser_init(&c->parser, s->mem);
     c->is_admin_socket = is_local_socket;
-    if (len > 0) memcpy(c->client_ctx.address, address.at, len);
+    copy_to_str(c->client_ctx.address, sizeof c->client_ctx.address, address);
     c->client_ctx.resp = 2;
     c->login.certificate_user = buf_new(s->mem);
     auth_set_initial_user(s, c);
@@ -400,10 +282,7 @@ void server_on_client_open(struct server *s, struct conn_id conn, struct bytes a
     s->stats.connections++;
     if (audit_is_on(s)) audit_client_connection(s, c);
 
-    if (!c->is_admin_socket &&
-        s->client->n - s->client->n_over_maxclients > s->config.limits.clients_max &&
-        !unauthenticated_evict_one(s))
-        mark_over_maxclients(s, c);
+    connection_limits_on_open(s, c);
 }
 
 void server_on_client_port(struct server *s, struct conn_id conn, enum client_port port)
@@ -525,7 +404,7 @@ static void fail_with_protocol_error(struct server *s, struct client *c, const c
     server_log(s, LOG_DEBUG, "protocol error from client %llu at %s: %s",
                (unsigned long long)c->client_ctx.id, c->client_ctx.address, error);
     snprintf(text, sizeof text, "ERR %s", error);
-    fail_and_close(s, c, text);
+    client_fail_and_close(s, c, text);
 }
 
 static struct resp_limits parser_limits_for_client(const struct server *s, const struct client *c)
@@ -652,6 +531,14 @@ static inline bool delay_command_if_needed(struct server *s, struct client *c,
     return true;
 }
 
+static void refuse_while_awaiting_cluster(struct server *s, struct client_ctx *c)
+{
+    if (c->authenticated)
+        client_reply_errorf(s, c, "LOADING %s", s->bootstrap_wait_reason);
+    else
+        client_reply_error_code(s, c, ERROR_NOAUTH);
+}
+
 /* Does the work of parse_and_run_commands(). */
 static size_t run_commands(struct server *s, struct client *c, struct bytes input)
 {
@@ -681,8 +568,9 @@ static size_t run_commands(struct server *s, struct client *c, struct bytes inpu
             prefetched_end = at + prefetch_pipeline_keys(s, rest);
         const struct command *container;
         const struct command *command = command_find(parsed.args, parsed.n_args, &container);
-        if (UNLIKELY(s->bootstrap_wait_reason != NULL) &&
-            refuse_if_awaiting_cluster(s, c, command)) {
+        if (UNLIKELY(s->bootstrap_wait_reason != NULL) && command != NULL &&
+            !(command->flags & CF_NOCLUSTER)) {
+            refuse_while_awaiting_cluster(s, &c->client_ctx);
             at += parsed.used;
             c->client_ctx.is_backpressured = exceeds_backpressure_limits(s, c, 2);
             continue;
@@ -695,7 +583,8 @@ static size_t run_commands(struct server *s, struct client *c, struct bytes inpu
             return at;
         }
         at += parsed.used;
-        if (UNLIKELY(c->is_over_maxclients) && refuse_if_over_maxclients(s, c, command)) return at;
+        if (UNLIKELY(c->is_over_maxclients) && over_maxclients_refuse_command(s, c, command))
+            return at;
         if (s->route->borrowed_block != NULL) {
             s->route->borrowed_offset = (size_t)(rest.at - s->route->borrowed_block->bytes.at);
             calls_save_args(s, command, parsed.args, parsed.n_args, parsed.used);
@@ -796,7 +685,7 @@ static void refuse_tls_handshake(struct server *s, struct client *c)
                      "disconnected client %llu at %s: the client sent a TLS handshake, but "
                      "tls-clients is off",
                      (unsigned long long)c->client_ctx.id, c->client_ctx.address);
-    fail_and_close(s, c, "ERR this server does not use TLS");
+    client_fail_and_close(s, c, "ERR this server does not use TLS");
 }
 
 static void process_shared_input(struct server *s, struct client *c, struct bytes input)
@@ -884,8 +773,7 @@ static void pause_or_resume_reading(struct server *s, struct client *c)
  * becomes free, so this periodic sweep checks such clients again. */
 void clients_run_periodic_checks(struct server *s)
 {
-    refuse_idle_over_maxclients(s);
-    unauthenticated_close_expired(s);
+    connection_limits_run_periodic_check(s);
     subscribers_check_partition(s);
     calls_sample_rates(s);
     buffers_run_periodic_check(s);

@@ -27,6 +27,7 @@
 #include "client/wide_reads.h"
 #include "pubsub/pubsub.h"
 #include "resp/parse.h"
+#include "route/request/task.h"
 #include "txn/coordinator.h"
 #include "txn/move.h"
 
@@ -95,7 +96,7 @@ struct client {
     bool reply_skip_next;
     bool is_restoring; /* The client has sent CLIENT IMPORT RESTORE. */
     struct instant created_at, last_active_at;
-    /* Since when the client is known to be unauthenticated, or 0 (unauthenticated.h). */
+    /* Since when the client is known to be unauthenticated, or 0 (connection_limits.h). */
     struct instant unauthenticated_since;
     /* Number of commands that this client had sent when the last CLIENT PAUSE began. The
      * reply to CLIENT PAUSE waits for those commands. */
@@ -183,10 +184,10 @@ struct clients {
     struct hmap by_conn; /* Maps a connection id to its struct client. */
     struct client *first, *last;
     uint32_t n;
-    /* The connections that exceed maxclients. See client.c. */
+    /* The connections that exceed maxclients. See connection_limits.h. */
     struct client *over_maxclients[CLIENTS_OVER_LIMIT_MAX];
     uint32_t n_over_maxclients;
-    /* The number of unauthenticated connections at the last periodic check (unauthenticated.h). */
+    /* The number of unauthenticated connections at the last periodic check (connection_limits.h). */
     uint32_t n_unauthenticated;
     uint64_t next_client_id;
     /* When this server last considered disconnecting its subscribers because it cannot
@@ -219,6 +220,9 @@ struct clients {
 /* Logs the reason and closes the connection at the end of this event loop iteration,
  * without sending the pending replies. `why` must be a string literal. */
 void client_close_async(struct server *s, struct client *c, const char *why);
+/* Queues a final error after the replies to earlier commands, and marks the connection for
+ * closing. */
+void client_fail_and_close(struct server *s, struct client *c, const char *error);
 /* Closes the connection and removes the client. `why` must be a string literal. */
 void client_close_now(struct server *s, struct client *c, const char *why);
 /* Returns whether the server is ready to receive and execute the client's next
@@ -235,6 +239,9 @@ struct client *client_find(const struct server *s, struct conn_id conn);
 /* Frees a disconnected client once no send is in progress and no list refers to the
  * client (invariant C2 in client.h). */
 void client_free_if_unused(struct server *s, struct client *c);
+/* Returns the limit on the client's unparsed input. A stored value can be longer than the settings
+ * allow for one command, so a connection that copies stored values gets the highest limit. */
+uint64_t client_input_bytes_max(const struct server *s, const struct client *c);
 /* Schedules the parsing of all clients that wait with `delay`. */
 void clients_resume(struct server *s, enum command_delay delay);
 /* Continues parsing for the clients that were resumed with client_schedule_parse(). */
@@ -265,8 +272,6 @@ void session_dispatch_command(struct server *s, struct client *c, const struct c
  * that the client may run the command. */
 void session_execute_keyless(struct server *s, struct client *c, const struct command *command,
                              const struct bytes *args, uint32_t n_args);
-/* Restores the state of a new connection, as RESET does. */
-void session_reset(struct server *s, struct client *c);
 /* Sets the client's name. Replies with an error and returns false if the name is
  * invalid. */
 bool session_set_client_name(struct server *s, struct client *c, struct bytes name);
@@ -353,11 +358,12 @@ static inline bool database_may_need_lookup(const struct server *s, const struct
     return s->meta.databases[client_database(c)] == NULL || c->lookup_state != LOOKUP_NONE ||
            (command->flags & CF_OTHER_DATABASE) != 0;
 }
-/* Ends a task that looks up metadata for the client's next command, and stores `failure` in
+/* Returns a new task that looks up metadata for the client's next command. Its first step runs at
+ * the end of this event loop iteration. */
+struct task *lookup_start(struct server *s, struct client *c, task_step_fn *step);
+/* Ends such a task, and stores `failure` in
  * c->lookup_failure. Returns true, like task_fail(). */
 bool lookup_finish(struct task *t, enum error_code failure);
-/* Implements task_kind.on_timeout for such a task. */
-void lookup_on_timeout(struct server *s, struct task *t);
 /* Starts a metadata lookup and returns true if the command uses a database for which this
  * server knows no keyspace. The caller must parse the command again after the lookup. */
 bool database_lookup_if_needed(struct server *s, struct client *c, const struct command *command,
@@ -388,11 +394,28 @@ void clients_init(struct server *s);
 /* Computes the client statistics for INFO. */
 client_connection_stats_fn clients_compute_stats;
 
-/* ---- awaiting_cluster.c ---- */
-/* Replies with an error and returns true if the command needs a cluster. Call this only while the
- * server waits for its cluster (s->bootstrap_wait_reason). */
-bool refuse_if_awaiting_cluster(struct server *s, struct client *c, const struct command *command);
+/* ---- acl_command.c ---- */
 
-/* Returns the limit on the client's unparsed input. A stored value can be longer than the settings
- * allow for one command, so a connection that copies stored values gets the highest limit. */
-uint64_t client_input_bytes_max(const struct server *s, const struct client *c);
+#define ACL_ARITY_ERROR                                                                            \
+    "ERR unknown subcommand or wrong number of arguments for '%.*s'. Try ACL HELP."
+
+/* Executes a command whose row is an ACL_COMMAND (command.def). */
+void acl_command(struct server *s, struct client *c, const struct command *command,
+                 const struct bytes *args, uint32_t n_args);
+
+/* ---- sentinel_port.c ---- */
+
+/* Returns whether the command is executed as on other ports. `command` is NULL if it is unknown. */
+bool sentinel_port_executes(const struct command *command);
+/* Replies to a command for which sentinel_port_executes() is false. */
+void sentinel_port_reply(struct server *s, struct client *c, const struct command *command);
+
+/* ---- audit_client.c: call these functions only if audit_is_on() ---- */
+
+/* Records that the client has connected or, if client_ctx.is_disconnected is set, disconnected. */
+void audit_client_connection(struct server *s, const struct client *c);
+/* Calls session_dispatch_command(), and records the command if audit-events selects it. A command
+ * in a transaction is recorded at EXEC. */
+void audit_client_dispatch_command(struct server *s, struct client *c,
+                                   const struct command *command, const struct bytes *args,
+                                   uint32_t n_args);

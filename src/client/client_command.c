@@ -15,12 +15,6 @@ static bool is_printable_without_spaces(struct bytes text)
     return true;
 }
 
-static void copy_name(char to[CLIENT_NAME_MAX + 1], struct bytes text)
-{
-    if (text.len > 0) memcpy(to, text.at, text.len);
-    to[text.len] = 0;
-}
-
 bool session_set_client_name(struct server *s, struct client *c, struct bytes name)
 {
     if (!is_printable_without_spaces(name)) {
@@ -33,7 +27,7 @@ bool session_set_client_name(struct server *s, struct client *c, struct bytes na
         client_reply_error(s, &c->client_ctx, "ERR Client names cannot be longer than 64 bytes.");
         return false;
     }
-    copy_name(c->client_ctx.name, name);
+    copy_to_str(c->client_ctx.name, sizeof c->client_ctx.name, name);
     return true;
 }
 
@@ -53,7 +47,7 @@ static void client_setinfo_command(struct server *s, struct client *c, const str
                             is_name ? "lib-name" : "lib-ver");
         return;
     }
-    copy_name(is_name ? c->client_ctx.lib_name : c->lib_ver, args[3]);
+    copy_to_str(is_name ? c->client_ctx.lib_name : c->lib_ver, CLIENT_NAME_MAX + 1, args[3]);
     client_reply_simple(s, &c->client_ctx, "OK");
 }
 
@@ -138,6 +132,16 @@ static bool client_id_is_listed(const struct client *c, const struct bytes *ids,
     return false;
 }
 
+/* Replies with the lines in `text`, and frees `text`. */
+static void reply_with_lines(struct server *s, struct client *c, struct buf *text)
+{
+    struct reply r = immediate_reply_begin(&c->client_ctx);
+
+    reply_verbatim(&r, "txt", buf_bytes(text));
+    immediate_reply_end(s, &c->client_ctx);
+    buf_free(text);
+}
+
 static void reply_client_lines(struct server *s, struct client *c, const struct bytes *ids,
                                uint32_t n_ids)
 {
@@ -145,10 +149,7 @@ static void reply_client_lines(struct server *s, struct client *c, const struct 
 
     for (const struct client *o = s->client->first; o != NULL; o = o->next)
         if (client_id_is_listed(o, ids, n_ids)) append_client_line(s, o, c, &text);
-    struct reply r = immediate_reply_begin(&c->client_ctx);
-    reply_verbatim(&r, "txt", buf_bytes(&text));
-    immediate_reply_end(s, &c->client_ctx);
-    buf_free(&text);
+    reply_with_lines(s, c, &text);
 }
 
 /* Returns whether the TYPE argument of CLIENT LIST or CLIENT KILL is "normal". sennit
@@ -176,12 +177,12 @@ static void client_list_command(struct server *s, struct client *c, const struct
     } else if (n_args == 4 && bytes_equal_nocase(args[2], "type")) {
         bool known;
         const bool normal = type_is_normal(args[3], &known);
-        if (!known) {
+        if (!known)
             reply_unknown_client_type(s, c, args[3]);
-            return;
-        }
-        static const struct bytes nobody = {(const uint8_t *)"0", 1};
-        reply_client_lines(s, c, normal ? NULL : &nobody, normal ? 0 : 1);
+        else if (normal)
+            reply_client_lines(s, c, NULL, 0);
+        else
+            reply_with_lines(s, c, &(struct buf){0});
     } else if (n_args > 3 && bytes_equal_nocase(args[2], "id")) {
         for (uint32_t i = 3; i < n_args; i++) {
             int64_t id;
@@ -200,44 +201,38 @@ static void client_info_command(struct server *s, struct client *c)
     struct buf text = buf_new(s->mem);
 
     append_client_line(s, c, c, &text);
-    struct reply r = immediate_reply_begin(&c->client_ctx);
-    reply_verbatim(&r, "txt", buf_bytes(&text));
-    immediate_reply_end(s, &c->client_ctx);
-    buf_free(&text);
+    reply_with_lines(s, c, &text);
 }
 
 /* ---- KILL ---- */
 
 struct kill_filter {
-    bool by_id, by_address, by_local_address, skip_me, matches_nobody, by_age, by_user;
-    int64_t id, age_s;
-    struct bytes address, local_address, user;
+    bool skip_me, matches_nobody;
+    int64_t id, age_s;                                  /* 0 matches every client. */
+    const struct bytes *address, *local_address, *user; /* NULL matches every client. */
 };
 
 /* Parses one option of CLIENT KILL. Returns an error text, or NULL on success. An unknown
  * TYPE is stored in `type`. */
-static const char *parse_kill_option(struct kill_filter *k, struct bytes name, struct bytes value,
+static const char *parse_kill_option(struct kill_filter *k, const struct bytes option[2],
                                      struct bytes *type)
 {
+    const struct bytes name = option[0], value = option[1];
+
     if (bytes_equal_nocase(name, "id")) {
         if (!parse_i64(value, &k->id) || k->id < 1) return "ERR client-id should be greater than 0";
-        k->by_id = true;
     } else if (bytes_equal_nocase(name, "addr")) {
-        k->by_address = true;
-        k->address = value;
+        k->address = &option[1];
     } else if (bytes_equal_nocase(name, "laddr")) {
-        k->by_local_address = true;
-        k->local_address = value;
+        k->local_address = &option[1];
     } else if (bytes_equal_nocase(name, "type")) {
         bool known;
         if (!type_is_normal(value, &known)) k->matches_nobody = true;
         if (!known) *type = value;
     } else if (bytes_equal_nocase(name, "user")) {
-        k->by_user = true;
-        k->user = value;
+        k->user = &option[1];
     } else if (bytes_equal_nocase(name, "maxage")) {
         if (!parse_i64(value, &k->age_s)) return error_by_code(ERROR_NOT_INT)->text;
-        k->by_age = true;
     } else if (bytes_equal_nocase(name, "skipme")) {
         k->skip_me = bytes_equal_nocase(value, "yes");
         if (!k->skip_me && !bytes_equal_nocase(value, "no"))
@@ -252,16 +247,14 @@ static bool matches_kill_filter(const struct server *s, const struct kill_filter
                                 const struct client *c)
 {
     if (k->matches_nobody || c->close_asap) return false;
-    if (k->by_id && (uint64_t)k->id != c->client_ctx.id) return false;
-    if (k->by_address && !bytes_equal(k->address, bytes_of_str(c->client_ctx.address)))
+    if (k->id != 0 && (uint64_t)k->id != c->client_ctx.id) return false;
+    if (k->address != NULL && !bytes_equal(*k->address, bytes_of_str(c->client_ctx.address)))
         return false;
-    if (k->by_user && !bytes_equal(k->user, c->client_ctx.user->name)) return false;
-    if (k->by_local_address &&
-        !bytes_equal(k->local_address, address_of_port(s, s->identity.server, c->client_ctx.port)))
+    if (k->user != NULL && !bytes_equal(*k->user, c->client_ctx.user->name)) return false;
+    if (k->local_address != NULL &&
+        !bytes_equal(*k->local_address, address_of_port(s, s->identity.server, c->client_ctx.port)))
         return false;
-    if (k->by_age && (int64_t)((s->now.ns - c->created_at.ns) / NS_PER_SEC) < k->age_s)
-        return false;
-    return true;
+    return (int64_t)((s->now.ns - c->created_at.ns) / NS_PER_SEC) >= k->age_s;
 }
 
 /* Disconnects the matching clients and returns their number. If the calling client
@@ -284,7 +277,7 @@ static uint32_t kill_matching_clients(struct server *s, struct client *me,
 
 static void kill_by_address(struct server *s, struct client *c, struct bytes address)
 {
-    const struct kill_filter k = {.by_address = true, .address = address};
+    const struct kill_filter k = {.address = &address};
 
     if (kill_matching_clients(s, c, &k) == 0)
         client_reply_error(s, &c->client_ctx, "ERR No such client");
@@ -304,17 +297,15 @@ static void client_kill_command(struct server *s, struct client *c, const struct
     }
     const char *error = n_args % 2 == 0 ? NULL : error_by_code(ERROR_SYNTAX)->text;
     for (uint32_t i = 2; error == NULL && i + 1 < n_args; i += 2)
-        error = parse_kill_option(&k, args[i], args[i + 1], &type);
-    if (error == NULL && k.by_user && users_find(s, k.user) == NULL) error = "ERR No such user";
-    if (error != NULL) {
+        error = parse_kill_option(&k, args + i, &type);
+    if (error == NULL && k.user != NULL && users_find(s, *k.user) == NULL)
+        error = "ERR No such user";
+    if (error != NULL)
         client_reply_error(s, &c->client_ctx, error);
-        return;
-    }
-    if (type.at != NULL) {
+    else if (type.at != NULL)
         reply_unknown_client_type(s, c, type);
-        return;
-    }
-    client_reply_int(s, &c->client_ctx, kill_matching_clients(s, c, &k));
+    else
+        client_reply_int(s, &c->client_ctx, kill_matching_clients(s, c, &k));
 }
 
 /* ---- other subcommands ---- */

@@ -20,17 +20,12 @@ static bool is_growing_cross_shard_write(struct server *s, const struct client *
                                          const struct command *command, const struct bytes *args,
                                          uint32_t n_args)
 {
-    struct group_state *gs;
-    const struct meta_keyspace *keyspace;
-    enum error_code error;
-
     if (c->in_multi)
         return command->id == COMMAND_EXEC && c->queue_grows && multi_single_shard_group(c).v == 0;
     return (command->flags & CF_SHARD) != 0 && command_arity_ok(command, n_args) &&
            command_may_add_data(command, args, n_args) &&
-           !request_find_shard(s, c->client_ctx.database, command, args, n_args, &gs, &keyspace,
-                               &error) &&
-           error == ERROR_CROSSSLOT;
+           request_find_shard(s, c->client_ctx.database, command, args, n_args).error ==
+               ERROR_CROSSSLOT;
 }
 
 bool cross_shard_write_must_wait(struct server *s, struct client *c, const struct command *command,

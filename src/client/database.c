@@ -80,13 +80,6 @@ void database_mirror_swapdb_command(struct server *s, struct client *c, const st
 
 /* ---- the lookup, which is a task with an empty reply ---- */
 
-struct database_lookup {
-    struct task task;
-    /* Bit n is set while the lookup still has to create a keyspace for database number
-     * n. */
-    uint32_t databases_to_create;
-};
-
 bool lookup_finish(struct task *t, enum error_code failure)
 {
     struct client *c = client_of_ctx(t->reply->client_ctx);
@@ -110,23 +103,18 @@ static struct request *new_create_keyspace_request(struct server *s, uint32_t da
 
 static enum error_code lookup_error_of(const struct task_result *last)
 {
-    const struct bytes full = BYTES_OF("-FULL a cluster");
-
     if (last->outcome != ERROR_NONE) return ERROR_NOLEADER;
     if (last->bytes.len == 0 || last->bytes.at[0] != '-') return ERROR_NONE;
-    return last->bytes.len > full.len && memcmp(last->bytes.at, full.at, full.len) == 0
-               ? ERROR_DB_FULL
-               : ERROR_NOLEADER;
+    return bytes_start_with(last->bytes, "-FULL a cluster") ? ERROR_DB_FULL : ERROR_NOLEADER;
 }
 
 /* Runs the next step of the lookup that brings this server's metadata up to date for a
  * numbered database. The lookup first requests the meta shard's log position, and waits
  * until this server has applied it. Then, for each database that needs a keyspace, the
  * lookup sends the meta command that creates the keyspace and requests the position
- * again. */
+ * again. Bit n of the task's state is set while database n still needs its keyspace. */
 static bool database_lookup_step(struct server *s, struct task *t)
 {
-    struct database_lookup *l = (struct database_lookup *)(void *)t;
     const enum error_code failure = lookup_error_of(&t->last_result);
 
     if (failure != ERROR_NONE) return lookup_finish(t, failure);
@@ -139,18 +127,27 @@ static bool database_lookup_step(struct server *s, struct task *t)
         return false;
     if (databases_are_unsupported(s)) return lookup_finish(t, ERROR_DB_VERSION);
     for (uint32_t n = 0; n < N_DATABASES; n++) {
-        if ((l->databases_to_create & 1u << n) == 0 || s->meta.databases[n] != NULL) continue;
-        l->databases_to_create &= ~(1u << n);
+        if ((t->step_state & 1u << n) == 0 || s->meta.databases[n] != NULL) continue;
+        t->step_state &= ~(1u << n);
         task_submit_request(s, t, new_create_keyspace_request(s, n));
         return false;
     }
     return lookup_finish(t, ERROR_NONE);
 }
 
-void lookup_on_timeout(struct server *s, struct task *t)
+static void lookup_on_timeout(struct server *s, struct task *t)
 {
     (void)s;
     (void)lookup_finish(t, ERROR_NOLEADER);
+}
+
+struct task *lookup_start(struct server *s, struct client *c, task_step_fn *step)
+{
+    struct task *t = task_new_wait(s, &c->client_ctx, step, lookup_on_timeout);
+
+    c->lookup_state = LOOKUP_RUNNING;
+    task_start_deferred(s, t);
+    return t;
 }
 
 /* ---- commands ---- */
@@ -180,10 +177,6 @@ static bool command_reads_database(const struct command *command)
 bool database_lookup_if_needed(struct server *s, struct client *c, const struct command *command,
                                const struct bytes *args, uint32_t n_args)
 {
-    static const struct task_kind kind = {.size = sizeof(struct database_lookup),
-                                          .step = database_lookup_step,
-                                          .on_timeout = lookup_on_timeout};
-
     if (c->lookup_state == LOOKUP_DONE || !s->meta.has_cluster) return false;
     if (!c->client_ctx.authenticated || !command_arity_ok(command, n_args)) return false;
     uint8_t from = client_database(c);
@@ -198,10 +191,8 @@ bool database_lookup_if_needed(struct server *s, struct client *c, const struct 
     const bool creates_keyspace = command_needs_keyspace(c, command, args, n_args);
     if (!creates_keyspace && !command_reads_database(command)) return false;
 
-    struct database_lookup *l = task_new(s, &c->client_ctx, &kind);
-    l->databases_to_create = creates_keyspace ? 1u << from | 1u << to : 0;
-    c->lookup_state = LOOKUP_RUNNING;
-    task_start_deferred(s, &l->task);
+    struct task *t = lookup_start(s, c, database_lookup_step);
+    t->step_state = creates_keyspace ? 1u << from | 1u << to : 0;
     return true;
 }
 

@@ -6,8 +6,8 @@
 #include <stdlib.h>
 
 #include "admin/slot_map.h"
-#include "base/hash.h"
 #include "base/mutation.h"
+#include "base/sort.h"
 #include "meta/pattern.h"
 #include "meta/reshard.h"
 
@@ -184,13 +184,6 @@ static bool assign_exec_steps(struct exec_order *o)
     return atomic;
 }
 
-static int compare_step_keys(const void *a, const void *b)
-{
-    const uint64_t x = *(const uint64_t *)a, y = *(const uint64_t *)b;
-
-    return x < y ? -1 : x > y;
-}
-
 bool exec_order_compute(struct server *s, const struct client_ctx *c, struct exec_order *o)
 {
     bool has_fence = false;
@@ -211,6 +204,6 @@ bool exec_order_compute(struct server *s, const struct client_ctx *c, struct exe
             e->step = o->guarded_step - STAGE_BATCH + STAGE_AFTER;
         o->sorted[i] = (uint64_t)e->step << 32 | i;
     }
-    qsort(o->sorted, o->n, sizeof *o->sorted, compare_step_keys);
+    qsort(o->sorted, o->n, sizeof *o->sorted, sort_compare_u64);
     return atomic || !(has_fence || o->has_request_id);
 }

@@ -409,7 +409,7 @@ static void collect_command_reply(struct server *s, struct exec_steps *x, struct
      * command, so use OK. */
     if (reply.len == 0) reply = BYTES_OF("+OK\r\n");
     const bool is_error = reply.at[0] == '-';
-    if (writes && is_error && (reply.len < 5 || memcmp(reply.at, "-ERR ", 5) != 0)) {
+    if (writes && is_error && !bytes_start_with(reply, "-ERR ")) {
         fail_step(s, x, reply);
         return;
     }

@@ -45,13 +45,7 @@ static bool feed_lookup_step(struct server *s, struct task *t)
 
 static enum feed_access start_feed_lookup(struct server *s, struct client *c, struct bytes key)
 {
-    static const struct task_kind kind = {
-        .size = sizeof(struct task), .step = feed_lookup_step, .on_timeout = lookup_on_timeout};
-    struct task *t = task_new(s, &c->client_ctx, &kind);
-
-    task_keep_args(t, &key, 1);
-    c->lookup_state = LOOKUP_RUNNING;
-    task_start_deferred(s, t);
+    task_keep_args(lookup_start(s, c, feed_lookup_step), &key, 1);
     return FEED_ACCESS_LOOKING_UP;
 }
 

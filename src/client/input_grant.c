@@ -3,6 +3,7 @@
  * the rules I1 to I5. */
 #include "client/input_grant.h"
 
+#include "base/minmax.h"
 #include "client/client.h"
 #include "route/request/throttle.h"
 
@@ -15,11 +16,6 @@ enum {
     COMMAND_COPIES = 2,
     BUFFER_RETAINED_BYTES_MAX = 64 << 10,
 };
-
-static struct client *client_of_grant_link(struct dlist_link *link)
-{
-    return CONTAINER_OF(link, struct client, input_grant.link);
-}
 
 /* Returns whether the client's input may add data. A script counts as adding data. */
 static bool input_may_add_data(const struct client *c)
@@ -46,9 +42,7 @@ static void set_waiting_for_grant(struct server *s, struct client *c, bool waits
  * many arguments waits only a few times. */
 static uint64_t next_grant_bytes(const struct input_grant *t)
 {
-    const uint64_t grown = t->granted_bytes + t->granted_bytes / 2;
-
-    return t->input_bytes > grown ? t->input_bytes : grown;
+    return max_u64(t->input_bytes, t->granted_bytes + t->granted_bytes / 2);
 }
 
 static void grant_input_memory(struct server *s, struct client *c, uint64_t shared)
@@ -114,7 +108,7 @@ void input_grants_on_iteration(struct server *s)
     if (s->client->input_grants.n_waiting == 0) return;
     s->route->throttle.wanted_bytes = 0;
     for (struct dlist_link *at = s->client->input_grants.clients.first; at != NULL; at = at->next) {
-        struct client *c = client_of_grant_link(at);
+        struct client *c = CONTAINER_OF(at, struct client, input_grant.link);
         if (has_complete_command(c)) {
             after_complete = true;
             continue;
@@ -160,12 +154,9 @@ static void shrink_input_buffer(struct server *s, struct client *c)
 static void refuse_oversized_command(struct server *s, struct client *c)
 {
     const char *text = error_by_code(throttle_input_error(s))->text;
-    struct reply reply = immediate_reply_begin(&c->client_ctx);
 
-    reply_error(&reply, text);
-    immediate_reply_end(s, &c->client_ctx);
+    client_reply_error(s, &c->client_ctx, text);
     calls_count_errors(s, text, 1);
-    c->client_ctx.command_failed = true;
 }
 
 bool input_grant_update(struct server *s, struct client *c)

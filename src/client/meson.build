@@ -26,11 +26,10 @@ core_sources += files(
     'tracking_command.c',
     'shutdown.c',
     'session_token.c',
-    'unauthenticated.c',
+    'connection_limits.c',
     'unknown_command.c',
     'user_commands.c',
     'wait.c',
-    'awaiting_cluster.c',
     'watch.c',
     'wide_reads.c',
 )

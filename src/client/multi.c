@@ -82,18 +82,15 @@ static enum error_code route_queued_command(struct server *s, struct client *c,
                                             const struct command *command, const struct bytes *args,
                                             uint32_t n_args, struct group_id *group)
 {
-    struct group_state *gs;
-    const struct meta_keyspace *keyspace;
-    enum error_code error;
-
     if (command_next_key(command, 0, args, n_args) == 0) {
         *group = group_for_keyless_command(s, c);
         return group->v == 0 ? ERROR_NOLEADER : ERROR_NONE;
     }
-    const bool in_one_shard = request_find_shard(s, c->queue_database, command, args, n_args, &gs,
-                                                 &keyspace, &error);
-    if (in_one_shard && multi_all_keys_in_group(c, gs->group)) {
-        *group = gs->group;
+    const struct command_route route = request_find_shard(s, c->queue_database, command, args,
+                                                          n_args);
+    const bool in_one_shard = route.error == ERROR_NONE;
+    if (in_one_shard && multi_all_keys_in_group(c, route.gs->group)) {
+        *group = route.gs->group;
         return ERROR_NONE;
     }
     /* The keyspaces have changed since the earlier keys were queued, so those keys may now be in
@@ -102,10 +99,9 @@ static enum error_code route_queued_command(struct server *s, struct client *c,
         *group = c->client_ctx.multi_group;
         return ERROR_NONE;
     }
-    if (in_one_shard) error = ERROR_CROSSSLOT;
-    if (error != ERROR_CROSSSLOT || !may_span_shards(s, c) ||
-        (!in_one_shard && !txn_plan_can_split(command)))
-        return error == ERROR_NONE ? ERROR_SYNTAX : error;
+    if (!in_one_shard && route.error != ERROR_CROSSSLOT) return route.error;
+    if (!may_span_shards(s, c) || (!in_one_shard && !txn_plan_can_split(command)))
+        return ERROR_CROSSSLOT;
     /* The transaction now spans several shards. EXEC will divide its commands among
      * them. */
     c->queue_is_cross_shard = true;

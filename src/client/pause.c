@@ -103,19 +103,13 @@ static bool has_running_command(const struct client *c)
     return first < c->client_ctx.commands_total || !may_block_indefinitely(c);
 }
 
-static void reply_to_client_pause(struct server *s, struct task *t)
-{
-    (void)s;
-    reply_ok(TASK_REPLY(t));
-}
-
+/* The task's reply already holds the OK. */
 static bool await_running_commands_step(struct server *s, struct task *t)
 {
     for (const struct client *c = s->client->first; c != NULL; c = c->next)
         if (s->client->pause != PAUSE_NONE && &c->client_ctx != t->reply->client_ctx &&
             has_running_command(c))
             return false;
-    reply_to_client_pause(s, t);
     return true;
 }
 
@@ -123,9 +117,6 @@ static bool await_running_commands_step(struct server *s, struct task *t)
  * longer or stricter stays in force. */
 static void start_client_pause(struct server *s, struct client *c, enum pause_mode mode, int64_t ms)
 {
-    static const struct task_kind drain = {.size = sizeof(struct task),
-                                           .step = await_running_commands_step,
-                                           .on_timeout = reply_to_client_pause};
     struct clients *all = s->client;
     const uint64_t until_ns = s->now.ns + (uint64_t)ms * NS_PER_MS;
 
@@ -134,7 +125,8 @@ static void start_client_pause(struct server *s, struct client *c, enum pause_mo
     for (struct client *other = all->first; other != NULL; other = other->next)
         other->commands_before_pause = other->client_ctx.commands_total;
 
-    struct task *t = task_new(s, &c->client_ctx, &drain);
+    struct task *t = task_new_wait(s, &c->client_ctx, await_running_commands_step, NULL);
+    reply_ok(TASK_REPLY(t));
     t->deadline.ns = s->now.ns + server_request_timeout_ns(s);
     task_start(s, t);
 }

@@ -94,7 +94,7 @@ void permission_on_user_change(struct server *s, struct client *c)
 void permission_set_request_id(struct server *s, struct client_ctx *c, struct bytes id)
 {
     const struct bytes marker = BYTES_OF("\377user\377");
-    const bool has_marker = id.len >= marker.len && memcmp(id.at, marker.at, marker.len) == 0;
+    const bool has_marker = bytes_start_with(id, (const char *)marker.at);
 
     if (!has_marker && bytes_equal(c->user->name, BYTES_OF("default"))) {
         memcpy(c->request_id, id.at, id.len);
@@ -179,10 +179,7 @@ void acl_log_command(struct server *s, struct client *c, const struct bytes *arg
     int64_t count_max = LOG_DEFAULT_COUNT;
 
     if (n_args > 3) {
-        reply_errorf(&r,
-                     "ERR unknown subcommand or wrong number of arguments for '%.*s'. Try "
-                     "ACL HELP.",
-                     (int)args[1].len, (const char *)args[1].at);
+        reply_errorf(&r, ACL_ARITY_ERROR, BYTES_ARGS(args[1]));
     } else if (n_args == 3 && bytes_equal_nocase(args[2], "reset")) {
         acl_log_trim(s, 0);
         reply_ok(&r);

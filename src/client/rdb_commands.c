@@ -25,11 +25,6 @@ static struct instant after_ms(const struct server *s, uint64_t ms)
     return (struct instant){s->now.ns + ms * NS_PER_MS};
 }
 
-static bool is_ok(const char *result)
-{
-    return bytes_equal(bytes_of_str(result), BYTES_OF("OK"));
-}
-
 static bool refuse_without_host(struct server *s, struct client *c)
 {
     if (s->config.rdb != NULL) return false;
@@ -59,21 +54,16 @@ static bool refuse_file_of_keys(struct server *s, struct client *c)
 
 /* ---- SAVE, BGSAVE, LASTSAVE ---- */
 
-struct save_task {
-    struct task task;
-    uint64_t request;
-};
-
+/* The task's state is the number of the host's request. */
 static bool save_step(struct server *s, struct task *t)
 {
-    struct save_task *save = (struct save_task *)(void *)t;
     struct reply r = {&t->reply->bytes, t->resp};
     const struct client_ctx *c = t->reply->client_ctx;
-    const char *result = s->config.rdb->save(s->config.rdb->ctx, &save->request);
+    const char *result = s->config.rdb->save(s->config.rdb->ctx, &t->step_state);
 
     if (result == NULL)
         task_schedule_wakeup(s, after_ms(s, WAIT_POLL_MS));
-    else if (is_ok(result))
+    else if (strcmp(result, "OK") == 0)
         reply_ok(&r);
     else if (c != NULL && client_viewer(c, COMMAND_SAVE).level >= SEES_NAMES)
         reply_error(&r, result); /* The reason can name a key. */
@@ -84,9 +74,8 @@ static bool save_step(struct server *s, struct task *t)
 
 void save_command(struct server *s, struct client *c)
 {
-    static const struct task_kind kind = {.size = sizeof(struct save_task), .step = save_step};
-
-    if (!refuse_file_of_keys(s, c)) task_start(s, task_new(s, &c->client_ctx, &kind));
+    if (!refuse_file_of_keys(s, c))
+        task_start(s, task_new_wait(s, &c->client_ctx, save_step, NULL));
 }
 
 void bgsave_command(struct server *s, struct client *c, const struct bytes *args, uint32_t n_args)
@@ -181,7 +170,7 @@ static bool sync_step(struct server *s, struct task *t)
         task_schedule_wakeup(s, sync->poll_at);
         return false;
     }
-    if (!is_ok(result))
+    if (strcmp(result, "OK") != 0)
         return fail_sync(s, sync, result, "the transfer of its RDB file has failed");
     c->close_after_reply = true;
     return true;

@@ -1,8 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Decides which commands the Sentinel port executes. See sentinel_port.h. */
-#include "client/sentinel_port.h"
-
-#include <stdio.h>
+/* Restricts the connections of the Sentinel port to the commands of a Redis Sentinel, so that the
+ * port serves no application data. */
+#include "client/client.h"
 
 bool sentinel_port_executes(const struct command *command)
 {
@@ -38,21 +37,15 @@ bool sentinel_port_executes(const struct command *command)
 
 void sentinel_port_reply(struct server *s, struct client *c, const struct command *command)
 {
-    char text[192];
-
-    if (!c->client_ctx.authenticated) {
+    if (!c->client_ctx.authenticated)
         client_reply_error_code(s, &c->client_ctx, ERROR_NOAUTH);
-        return;
-    }
-    /* Some libraries enable tracking on every connection, and fail if that is refused. Tracking
-     * stays off, because invalidations would reveal the names of keys. */
-    if (command->id == COMMAND_CLIENT_TRACKING) {
+    else if (command->id == COMMAND_CLIENT_TRACKING)
+        /* Some libraries enable tracking on every connection, and fail if that is refused. Tracking
+         * stays off, because invalidations would reveal the names of keys. */
         client_reply_simple(s, &c->client_ctx, "OK");
-        return;
-    }
-    snprintf(text, sizeof text,
-             "ERR unknown command '%s' on a Sentinel port; connect to the address from SENTINEL "
-             "GET-MASTER-ADDR-BY-NAME",
-             command->name);
-    client_reply_error(s, &c->client_ctx, text);
+    else
+        client_reply_errorf(s, &c->client_ctx,
+                            "ERR unknown command '%s' on a Sentinel port; connect to the address "
+                            "from SENTINEL GET-MASTER-ADDR-BY-NAME",
+                            command->name);
 }

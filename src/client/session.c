@@ -11,13 +11,11 @@
 #include "admin/health/keyspace_check.h"
 #include "admin/sentinel_events.h"
 #include "admin/slot_map.h"
-#include "client/acl_command.h"
 #include "client/auth.h"
 #include "client/feed_access.h"
 #include "client/multi.h"
 #include "client/permission.h"
 #include "client/rdb_commands.h"
-#include "client/sentinel_port.h"
 #include "controller/preview/preview.h"
 #include "controller/reshard/control.h"
 #include "controller/reshard/space.h"
@@ -32,7 +30,8 @@
     "ERR CLIENT REQUEST applies only to commands on keys and to transactions; '%s' was not "       \
     "executed"
 
-void session_reset(struct server *s, struct client *c)
+/* Restores the state of a new connection. */
+static void reset_command(struct server *s, struct client *c)
 {
     multi_reset(c);
     pubsub_remove_client(s, &c->client_ctx);
@@ -49,11 +48,6 @@ void session_reset(struct server *s, struct client *c)
     c->client_ctx.n_positions = 0;
     c->client_ctx.last_uncertain_command = 0;
     c->client_ctx.name[0] = 0;
-}
-
-static void reset_command(struct server *s, struct client *c)
-{
-    session_reset(s, c);
     client_reply_simple(s, &c->client_ctx, "RESET");
 }
 

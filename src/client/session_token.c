@@ -126,14 +126,10 @@ static bool has_unwritten_position(const struct server *s, const struct client_c
     return false;
 }
 
-struct token_task {
-    struct task task; /* Its reply already holds the token. */
-    struct instant until;
-};
-
+/* The task's reply already holds the token, and its state is the time at which the wait ends. */
 static bool await_token_positions(struct server *s, struct task *t)
 {
-    const struct instant until = ((struct token_task *)(void *)t)->until;
+    const struct instant until = {t->step_state};
 
     if (s->now.ns >= until.ns || !has_unwritten_position(s, t->reply->client_ctx)) return true;
     task_schedule_wakeup(s, until);
@@ -142,19 +138,16 @@ static bool await_token_positions(struct server *s, struct task *t)
 
 static void reply_with_token(struct server *s, struct client_ctx *c, struct bytes token)
 {
-    static const struct task_kind kind = {.size = sizeof(struct token_task),
-                                          .step = await_token_positions};
-
     if (!has_unwritten_position(s, c)) {
         struct reply r = immediate_reply_begin(c);
         reply_bulk(&r, token);
         immediate_reply_end(s, c);
         return;
     }
-    struct token_task *t = task_new(s, c, &kind);
-    t->until.ns = s->now.ns + LOG_WAIT_MS * NS_PER_MS;
-    reply_bulk(&(struct reply){&t->task.reply->bytes, t->task.resp}, token);
-    task_start(s, &t->task);
+    struct task *t = task_new_wait(s, c, await_token_positions, NULL);
+    t->step_state = s->now.ns + LOG_WAIT_MS * NS_PER_MS;
+    reply_bulk(TASK_REPLY(t), token);
+    task_start(s, t);
 }
 
 void session_token_command(struct server *s, struct client *c)
@@ -192,7 +185,7 @@ void session_token_command(struct server *s, struct client *c)
 
 /* ---- SESSION RESUME ---- */
 
-enum token_result { TOKEN_VALID = 1, TOKEN_MALFORMED, TOKEN_OTHER_CLUSTER };
+#define TOKEN_MALFORMED "ERR invalid session token"
 
 static bool decode_token_position(struct cursor *in, struct client_position *out)
 {
@@ -209,10 +202,10 @@ static bool decode_token_position(struct cursor *in, struct client_position *out
     return true;
 }
 
-/* Decodes a token. With `c` NULL, the function only validates. The caller validates first
- * and then decodes again with `c`, so that an invalid token changes nothing. */
-static enum token_result decode_token(struct bytes token, struct cluster_id cluster,
-                                      struct client *c)
+/* Decodes a token, and returns an error text or NULL. With `c` NULL, the function only validates.
+ * The caller validates first and then decodes again with `c`, so that an invalid token changes
+ * nothing. */
+static const char *decode_token(struct bytes token, struct cluster_id cluster, struct client *c)
 {
     struct client_position p;
     uint64_t token_cluster, n;
@@ -224,7 +217,7 @@ static enum token_result decode_token(struct bytes token, struct cluster_id clus
     struct cursor in = cursor_of(body);
     if (!get_u8(&in, &format) || format != TOKEN_FORMAT) return TOKEN_MALFORMED;
     if (!get_u64(&in, &token_cluster) || !get_varint(&in, &n)) return TOKEN_MALFORMED;
-    if (token_cluster != cluster.v) return TOKEN_OTHER_CLUSTER;
+    if (token_cluster != cluster.v) return "ERR this session token belongs to another cluster";
     if (n > TOKEN_SHARDS_MAX + 1) return TOKEN_MALFORMED;
     for (uint64_t i = 0; i < n; i++) {
         if (!decode_token_position(&in, &p)) return TOKEN_MALFORMED;
@@ -234,7 +227,7 @@ static enum token_result decode_token(struct bytes token, struct cluster_id clus
         else if (c != NULL)
             client_record_position(&c->client_ctx, p.group, &p.seen, false);
     }
-    return cursor_remaining(&in) == 0 ? TOKEN_VALID : TOKEN_MALFORMED;
+    return cursor_remaining(&in) == 0 ? NULL : TOKEN_MALFORMED;
 }
 
 void session_resume_command(struct server *s, struct client *c, struct bytes text)
@@ -245,28 +238,19 @@ void session_resume_command(struct server *s, struct client *c, struct bytes tex
         return;
     }
     struct buf token = buf_new(s->mem);
-    enum token_result result = TOKEN_MALFORMED;
-
+    const char *error = TOKEN_MALFORMED;
     if (text.len <= 2 * TOKEN_BYTES_MAX && hex_decode(text, &token))
-        result = decode_token(buf_bytes(&token), s->identity.cluster, NULL);
-    switch (result) {
-    case TOKEN_VALID:
-        /* This mutant, a deliberate bug for the simulator, ignores the token. */
-        if (IS_MUTANT(s->config.mutant, token_ignored)) {
-            client_reply_simple(s, &c->client_ctx, "OK");
-            break;
-        }
+        error = decode_token(buf_bytes(&token), s->identity.cluster, NULL);
+    /* The mutant, a deliberate bug for the simulator, ignores the token. */
+    if (error == NULL && !IS_MUTANT(s->config.mutant, token_ignored)) {
         client_clear_read_positions(&c->client_ctx);
-        result = decode_token(buf_bytes(&token), s->identity.cluster, c);
-        check(result == TOKEN_VALID);
+        check(decode_token(buf_bytes(&token), s->identity.cluster, c) == NULL);
         c->client_ctx.has_unknown_shards = true;
         c->client_ctx.has_session = true;
-        client_reply_simple(s, &c->client_ctx, "OK");
-        break;
-    case TOKEN_MALFORMED: client_reply_error(s, &c->client_ctx, "ERR invalid session token"); break;
-    case TOKEN_OTHER_CLUSTER:
-        client_reply_error(s, &c->client_ctx, "ERR this session token belongs to another cluster");
-        break;
     }
+    if (error == NULL)
+        client_reply_simple(s, &c->client_ctx, "OK");
+    else
+        client_reply_error(s, &c->client_ctx, error);
     buf_free(&token);
 }

@@ -63,7 +63,6 @@ static void shutdown_abort(struct server *s, struct client_ctx *c)
 
 void shutdown_command(struct server *s, struct client *c, const struct bytes *args, uint32_t n_args)
 {
-    static const struct task_kind kind = {.size = sizeof(struct task), .step = shutdown_step};
     uint32_t options = 0;
 
     for (uint32_t i = 1; i < n_args; i++)
@@ -79,5 +78,5 @@ void shutdown_command(struct server *s, struct client *c, const struct bytes *ar
     server_log(s, LOG_INFO, "shutdown requested by client %llu at %s",
                (unsigned long long)c->client_ctx.id, c->client_ctx.address);
     if (s->client->stop_cause == STOP_NONE) s->client->stop_cause = STOP_COMMAND;
-    task_start(s, task_new(s, &c->client_ctx, &kind));
+    task_start(s, task_new_wait(s, &c->client_ctx, shutdown_step, NULL));
 }

@@ -153,29 +153,24 @@ void client_tracking_command(struct server *s, struct client_ctx *c, const struc
 
 /* ---- CACHING, GETREDIR, TRACKINGINFO ---- */
 
-static void set_caching_flag(struct reply *r, struct tracker *t, struct bytes word)
+void client_caching_command(struct server *s, struct client_ctx *c, struct bytes word)
 {
+    struct tracker *t = c->tracker;
+    struct reply r = immediate_reply_begin(c);
     const bool yes = bytes_equal_nocase(word, "yes");
 
     if (t == NULL) {
-        reply_error(r, "ERR CLIENT CACHING can be called only when the client is in tracking "
-                       "mode with OPTIN or OPTOUT mode enabled");
+        reply_error(&r, "ERR CLIENT CACHING can be called only when the client is in tracking "
+                        "mode with OPTIN or OPTOUT mode enabled");
     } else if (!yes && !bytes_equal_nocase(word, "no")) {
-        reply_error(r, error_by_code(ERROR_SYNTAX)->text);
+        reply_error(&r, error_by_code(ERROR_SYNTAX)->text);
     } else if ((t->flags & (yes ? TRACKING_OPTIN : TRACKING_OPTOUT)) == 0) {
-        reply_errorf(r, "ERR CLIENT CACHING %s is only valid when tracking is enabled in %s mode.",
+        reply_errorf(&r, "ERR CLIENT CACHING %s is only valid when tracking is enabled in %s mode.",
                      yes ? "YES" : "NO", yes ? "OPTIN" : "OPTOUT");
     } else {
         t->has_caching_flag = true;
-        reply_ok(r);
+        reply_ok(&r);
     }
-}
-
-void client_caching_command(struct server *s, struct client_ctx *c, struct bytes word)
-{
-    struct reply r = immediate_reply_begin(c);
-
-    set_caching_flag(&r, c->tracker, word);
     immediate_reply_end(s, c);
 }
 

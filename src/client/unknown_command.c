@@ -2,6 +2,7 @@
 /* This file writes the error replies for commands that are not in the command table. */
 #include <stdio.h>
 
+#include "base/minmax.h"
 #include "client/client.h"
 #include "client/rdb_commands.h"
 #include "context/redact.h"
@@ -36,15 +37,14 @@ static bool reply_if_unsupported(struct server *s, struct client *c,
                                  uint32_t n_args)
 {
     for (const char *at = row->names; *at != 0;) {
-        char name[UNKNOWN_TEXT_MAX], text[4 * UNKNOWN_TEXT_MAX];
+        char name[UNKNOWN_TEXT_MAX];
         size_t len = 0;
         while (*at != 0 && *at != ',')
             name[len++] = *at++;
         name[len] = 0;
         if (command_starts_with(name, args, n_args)) {
-            snprintf(text, sizeof text, "ERR %s is not supported: %s; %s", name, row->reason,
-                     row->replacement);
-            client_reply_error(s, &c->client_ctx, text);
+            client_reply_errorf(s, &c->client_ctx, "ERR %s is not supported: %s; %s", name,
+                                row->reason, row->replacement);
             return true;
         }
         if (*at == ',') at += strlen(", ");
@@ -56,7 +56,7 @@ static void reply_unknown_subcommand(struct server *s, struct client *c,
                                      const struct command *container, const struct bytes *args,
                                      uint32_t n_args)
 {
-    char text[320], upper[32];
+    char upper[32];
     size_t len = 0;
 
     for (; container->name[len] != 0 && len + 1 < sizeof upper; len++) {
@@ -65,15 +65,12 @@ static void reply_unknown_subcommand(struct server *s, struct client *c,
     }
     upper[len] = 0;
     if (n_args < 2) {
-        snprintf(text, sizeof text, "ERR wrong number of arguments for '%s' command",
-                 container->name);
-    } else {
-        const struct bytes name = redact_argument(args, n_args, 1, VIEWER_SENDER);
-        const int n = (int)(name.len < UNKNOWN_TEXT_MAX ? name.len : UNKNOWN_TEXT_MAX);
-        snprintf(text, sizeof text, "ERR unknown subcommand '%.*s'. Try %s HELP.", n,
-                 (const char *)name.at, upper);
+        client_reply_errorf(s, &c->client_ctx, error_by_code(ERROR_ARITY)->text, container->name);
+        return;
     }
-    client_reply_error(s, &c->client_ctx, text);
+    const struct bytes name = redact_argument(args, n_args, 1, VIEWER_SENDER);
+    client_reply_errorf(s, &c->client_ctx, "ERR unknown subcommand '%.*s'. Try %s HELP.",
+                        (int)min_u64(name.len, UNKNOWN_TEXT_MAX), (const char *)name.at, upper);
 }
 
 /* Returns whether the input is an HTTP request. A web page can make a browser send such a
@@ -99,9 +96,8 @@ static void reply_unknown_command(struct server *s, struct client *c, const stru
              (const char *)name.at);
     size_t used = 0;
     for (uint32_t i = 1; i < n_args && used < UNKNOWN_TEXT_MAX; i++) {
-        const size_t free_bytes = UNKNOWN_TEXT_MAX - used;
         const struct bytes arg = redact_argument(args, n_args, i, VIEWER_SENDER);
-        const size_t quoted_len = arg.len < free_bytes ? arg.len : free_bytes;
+        const size_t quoted_len = min_u64(arg.len, UNKNOWN_TEXT_MAX - used);
         buf_putf(&text, "'%.*s' ", (int)quoted_len, (const char *)arg.at);
         used += quoted_len + 3;
     }

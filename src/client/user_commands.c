@@ -146,9 +146,13 @@ static bool changes_passwords(struct bytes rule)
 
 /* Returns the error for a command that cannot start, or NULL. */
 static const char *check_user_command(const struct server *s, const struct bytes *args,
-                                      uint32_t n_args, size_t bytes)
+                                      uint32_t n_args)
 {
-    if (bytes + n_args * sizeof *args > COMMAND_BYTES_MAX)
+    size_t bytes = n_args * sizeof *args;
+
+    for (uint32_t i = 0; i < n_args; i++)
+        bytes += args[i].len;
+    if (bytes > COMMAND_BYTES_MAX)
         return "ERR the command is too large: the rules of all users may have at most 2 "
                "MiB";
     if (s->config.password.len > 0 && is_subcommand(args, "setuser") &&
@@ -170,11 +174,8 @@ static void start_user_command(struct server *s, struct client *c, const struct 
                                           .step = user_command_step,
                                           .on_timeout = on_user_command_timeout,
                                           .cleanup = user_command_cleanup};
-    size_t bytes = 0;
+    const char *refusal = check_user_command(s, args, n_args);
 
-    for (uint32_t i = 0; i < n_args; i++)
-        bytes += args[i].len;
-    const char *refusal = check_user_command(s, args, n_args, bytes);
     if (refusal != NULL) {
         client_reply_error(s, &c->client_ctx, refusal);
         return;

@@ -76,17 +76,24 @@ static int64_t next_leader_wait_ms(const struct server *s, const struct wait_tas
     return left_ms < LEADER_WAIT_MS_MAX ? (int64_t)left_ms : LEADER_WAIT_MS_MAX;
 }
 
+/* Submits a request that may wait through an outage, but not long beyond the command's timeout. */
+static void submit_wait_request(struct server *s, struct wait_task *w, struct request *r)
+{
+    const uint64_t end_ns = w->timeout_at.ns + server_timeout_ns(s, GRACE_MS, 2);
+
+    if (w->timeout_at.ns != 0 && end_ns < r->deadline.ns) r->deadline.ns = end_ns;
+    r->timeout.ignores_outage = w->awaits_result = true;
+    task_submit_request(s, &w->task, r);
+}
+
 static void submit_wait_to_leader(struct server *s, struct wait_task *w,
                                   const struct client_position *at)
 {
     char wanted[I64_TEXT_MAX], timeout[I64_TEXT_MAX];
     const int64_t ms = next_leader_wait_ms(s, w);
-    const uint64_t end_ns = w->timeout_at.ns + server_timeout_ns(s, GRACE_MS, 2);
-    const struct bytes args[3] = {
-        BYTES_OF("WAIT"),
-        {(const uint8_t *)wanted, format_i64(wanted, w->n_replicas_needed)},
-        {(const uint8_t *)timeout, format_i64(timeout, ms)},
-    };
+    const struct bytes args[3] = {BYTES_OF("WAIT"),
+                                  format_i64_as_bytes(wanted, w->n_replicas_needed),
+                                  format_i64_as_bytes(timeout, ms)};
     const struct forward f = {
         .kind = FORWARD_WAIT, .resp_version = 2, .n_watches = 1, .n_commands = 1};
     const struct forward_watch watch = {.last_change = at->last_write.index};
@@ -95,11 +102,8 @@ static void submit_wait_to_leader(struct server *s, struct wait_task *w,
     forward_put_command(&r->body, args, 3);
     r->position = at->last_write;
     r->reads_only = true;
-    r->timeout.ignores_outage = true;
     r->deadline.ns += (uint64_t)ms * NS_PER_MS;
-    if (w->timeout_at.ns != 0 && end_ns < r->deadline.ns) r->deadline.ns = end_ns;
-    w->awaits_result = true;
-    task_submit_request(s, &w->task, r);
+    submit_wait_request(s, w, r);
 }
 
 /* Requests the log position of the next shard that replaces `source` after a resharding. Returns
@@ -117,12 +121,9 @@ static bool request_successor_position(struct server *s, struct wait_task *w,
     for (uint32_t i = 0; (shard = meta_keyspace_shard_at(m, keyspace, i)) != NULL; i++) {
         if (shard->slot_last < w->next_slot) continue;
         if (!queries_all && !group_range_has(successors, shard->group)) continue;
-        struct request *r = source_positions_new_request(s, w->task.reply->client_ctx, shard->group,
-                                                         true);
-        const uint64_t end_ns = w->timeout_at.ns + server_timeout_ns(s, GRACE_MS, 2);
-        if (w->timeout_at.ns != 0 && end_ns < r->deadline.ns) r->deadline.ns = end_ns;
-        r->timeout.ignores_outage = w->awaits_result = w->requests_position = true;
-        task_submit_request(s, &w->task, r);
+        w->requests_position = true;
+        submit_wait_request(
+            s, w, source_positions_new_request(s, w->task.reply->client_ctx, shard->group, true));
         return true;
     }
     return false;
@@ -195,10 +196,8 @@ static bool handle_leader_wait_reply(struct server *s, struct wait_task *w)
 static bool needs_replica_poll(const struct server *s, const struct wait_task *w,
                                struct group_id group)
 {
-    const struct meta_shard *shard = meta_shard(&s->meta, group);
-
     return w->is_waitaof || w->poll != NULL ||
-           (shard != NULL && meta_shard_has_capability(&s->meta, shard, CAPABILITY_QUORUM_WRITES));
+           group_has_capability(s, group, CAPABILITY_QUORUM_WRITES);
 }
 
 /* Polls the replicas of one shard for whether they have the connection's last write.
@@ -325,15 +324,12 @@ void wait_command(struct server *s, struct client_ctx *c, const struct bytes *ar
 {
     int64_t wanted, ms;
 
-    if (!parse_i64(args[1], &wanted) || !parse_i64(args[2], &ms) || ms > INT64_MAX / 1000000) {
+    if (!parse_i64(args[1], &wanted) || !parse_i64(args[2], &ms) || ms > INT64_MAX / 1000000)
         client_reply_error_code(s, c, ERROR_NOT_INT);
-        return;
-    }
-    if (ms < 0) {
+    else if (ms < 0)
         client_reply_error(s, c, "ERR timeout is negative");
-        return;
-    }
-    task_start(s, &wait_task_new(s, c, wanted, ms)->task);
+    else
+        task_start(s, &wait_task_new(s, c, wanted, ms)->task);
 }
 
 /* Parses numlocal, numreplicas and timeout. Returns the error that Redis gives, or

@@ -29,20 +29,15 @@ static void store_watched_keys(struct client *c, const struct task_result *last,
                                const struct plan_part *part)
 {
     struct cursor in = cursor_of(last->bytes);
-    struct forward f = {.n_watches = part->n_watches,
-                        .watches = cursor_of(buf_bytes(&part->watches))};
+    struct cursor keys = cursor_of(buf_bytes(&part->watches));
+    struct forward_watch w;
 
     if (c->client_ctx.n_watches == 0) {
         c->queue_meta_version = last->routed_meta_version;
         c->client_ctx.multi_group = last->group;
     }
     if (c->client_ctx.multi_group.v != last->group.v) c->client_ctx.watches_cross_shard = true;
-    for (uint32_t i = 0; i < f.n_watches; i++) {
-        struct forward_watch w;
-        uint64_t change;
-        forward_next_watch(&f, &w);
-        if (!get_u64(&in, &change)) return;
-        w.last_change.v = change;
+    while (forward_get_watch(&keys, &w) && get_u64(&in, &w.last_change.v)) {
         forward_put_watch(&c->watches, &w);
         buf_put_u8(&c->watch_databases, c->client_ctx.database);
         c->client_ctx.n_watches++;
@@ -85,13 +80,10 @@ static enum error_code replan_remaining_keys(struct server *s, const struct clie
 
     w->plan = txn_plan_new(s, &c->client_ctx, false);
     for (uint32_t i = w->n_requested - 1; i < old->n_parts; i++) {
-        struct forward f = {.n_watches = old->parts[i].n_watches,
-                            .watches = cursor_of(buf_bytes(&old->parts[i].watches))};
-        for (uint32_t k = 0; error == ERROR_NONE && k < f.n_watches; k++) {
-            struct forward_watch key;
-            forward_next_watch(&f, &key);
+        struct cursor keys = cursor_of(buf_bytes(&old->parts[i].watches));
+        struct forward_watch key;
+        while (error == ERROR_NONE && forward_get_watch(&keys, &key))
             error = txn_plan_add_watch(w->plan, &key);
-        }
     }
     txn_plan_free(old);
     w->n_requested = 0;
@@ -117,7 +109,6 @@ static bool watch_step(struct server *s, struct task *t)
 {
     struct watch_task *w = (struct watch_task *)(void *)t;
     struct client *c = client_of_ctx(t->reply->client_ctx);
-    struct reply reply = {&t->reply->bytes, t->resp};
     enum error_code error = ERROR_NONE;
 
     if (w->n_requested == 0)
@@ -144,7 +135,7 @@ static bool watch_step(struct server *s, struct task *t)
         task_schedule_wakeup(s, s->now);
         return false;
     }
-    reply_ok(&reply);
+    reply_ok(TASK_REPLY(t));
     return true;
 }
 

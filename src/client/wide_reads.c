@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Makes reads of several shards wait for memory. See wide_reads.h. */
+#include "base/minmax.h"
 #include "client/client.h"
 #include "route/request/request.h"
 
@@ -13,18 +14,13 @@ enum {
 static bool is_wide_read(struct server *s, const struct client *c, const struct command *command,
                          const struct bytes *args, uint32_t n_args)
 {
-    const struct meta_keyspace *keyspace;
-    struct group_state *gs;
-    enum error_code error;
-
     if (command == NULL || !command_arity_ok(command, n_args)) return false;
     if (c->in_multi)
         return command->id == COMMAND_EXEC && c->queue_is_cross_shard && !c->queue_writes;
     if (command->id == COMMAND_KEYS) return true;
     return (command->flags & (CF_SHARD | CF_WRITE)) == CF_SHARD &&
-           !request_find_shard(s, c->client_ctx.database, command, args, n_args, &gs, &keyspace,
-                               &error) &&
-           error == ERROR_CROSSSLOT;
+           request_find_shard(s, c->client_ctx.database, command, args, n_args).error ==
+               ERROR_CROSSSLOT;
 }
 
 static uint64_t expected_reply_bytes(const struct server *s, const struct client *c)
@@ -35,9 +31,7 @@ static uint64_t expected_reply_bytes(const struct server *s, const struct client
 
 static uint64_t estimate_charge_bytes(const struct server *s, const struct client *c)
 {
-    const uint64_t bytes = REPLY_COPIES * expected_reply_bytes(s, c);
-
-    return bytes > CHARGE_MIN_BYTES ? bytes : CHARGE_MIN_BYTES;
+    return max_u64(REPLY_COPIES * expected_reply_bytes(s, c), CHARGE_MIN_BYTES);
 }
 
 static uint64_t wide_read_budget_bytes(const struct server *s)

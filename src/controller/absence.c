@@ -68,13 +68,12 @@ void absence_send_report(struct server *s)
     encode_absences(s, &rows);
     for (uint32_t i = 0; rows.len > 0 && i < s->meta.n_servers; i++) {
         const struct server_id to = s->meta.servers[i]->id;
-        size_t start;
         if (peer_send_conn_id(s, to).v == 0) continue;
-        struct buf *body = peer_message_begin(s, to, (struct group_id){META_GROUP}, MESSAGE_ABSENCE,
-                                              &start);
+        struct buf *body = peer_message_begin(s, to, (struct group_id){META_GROUP},
+                                              MESSAGE_ABSENCE);
         if (body == NULL) continue;
         buf_put(body, rows.at, rows.len);
-        peer_message_end(s, to, start);
+        peer_message_end(s, to);
     }
     buf_free(&rows);
 }

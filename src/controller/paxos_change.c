@@ -23,13 +23,12 @@ static uint32_t count_old_voters(const struct meta_shard *record)
 static void send_paused(struct server *s, struct server_id to, struct group_id group,
                         uint64_t epoch, bool wants_reply)
 {
-    size_t start;
-    struct buf *body = peer_message_begin(s, to, group, MESSAGE_PAUSED, &start);
+    struct buf *body = peer_message_begin(s, to, group, MESSAGE_PAUSED);
 
     if (body == NULL) return;
     buf_put_u64(body, epoch);
     buf_put_u8(body, wants_reply);
-    peer_message_end(s, to, start);
+    peer_message_end(s, to);
 }
 
 /* Returns the i-th server of the record's voters, followed by its former voters. */

@@ -7,18 +7,17 @@
 bool feed_send_message(struct server *s, struct server_id to, struct group_id group,
                        const struct feed_message *m, const struct external_section *external)
 {
-    size_t start;
-    struct buf *body = peer_message_begin(s, to, group, MESSAGE_FEED, &start);
+    struct buf *body = peer_message_begin(s, to, group, MESSAGE_FEED);
 
     if (body == NULL) return false;
     feed_message_encode(body, m);
     if (external == NULL || external->block == NULL) {
-        peer_message_end(s, to, start);
+        peer_message_end(s, to);
         return true;
     }
     struct external_section placed = *external;
     placed.insert_offset += body->len - m->outcome.bytes.len;
-    peer_message_end_with_external(s, to, start, &placed);
+    peer_message_end_with_external(s, to, &placed);
     return true;
 }
 

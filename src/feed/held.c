@@ -99,9 +99,9 @@ void held_entry_begin_reply(struct held_entry *e, enum hasher_output output, str
 {
     block_unref(e->content_block);
     e->content_block = NULL;
-    e->selection.len = e->outcome.len = 0;
+    e->outcome.len = 0;
     buf_free(&e->content);
-    buf_put(&e->selection, selection.at, selection.len);
+    buf_set(&e->selection, selection);
     e->hasher = (struct feed_hasher){.options = e->options,
                                      .output = output,
                                      .effects = cursor_of(e->effects),

@@ -2,28 +2,17 @@
 /* Parses and formats ids. See id.h. */
 #include "feed/id.h"
 
+#include "base/text.h"
 #include "replication/raft/raft.h"
-
-static bool read_number(struct cursor *in, uint64_t *out)
-{
-    const uint8_t *start = in->at;
-
-    for (*out = 0; in->at < in->end && *in->at >= '0' && *in->at <= '9'; in->at++)
-        if (__builtin_mul_overflow(*out, 10, out) ||
-            __builtin_add_overflow(*out, *in->at - '0', out))
-            return false;
-    return in->at > start;
-}
 
 bool feed_id_parse(struct bytes text, struct feed_id *out)
 {
-    struct cursor in = cursor_of(text);
-    uint8_t dash;
+    struct bytes term;
 
     *out = (struct feed_id){0};
-    if (!read_number(&in, &out->term.v)) return false;
-    if (!get_u8(&in, &dash)) return out->term.v == 0;
-    return dash == '-' && read_number(&in, &out->index.v) && cursor_remaining(&in) == 0;
+    if (!bytes_pop_until(&text, '-', &term))
+        return parse_u64(text, &out->term.v) && out->term.v == 0;
+    return parse_u64(term, &out->term.v) && parse_u64(text, &out->index.v);
 }
 
 /* Writes `v` so that it ends before `end`, and returns the first digit. */

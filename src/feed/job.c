@@ -31,11 +31,6 @@ enum {
 
 /* ---- creation and completion ---- */
 
-static struct feed_job *job_of_timer(struct heap_node *node)
-{
-    return (struct feed_job *)(void *)((char *)node - offsetof(struct feed_job, timer));
-}
-
 void feed_job_start(struct server *s, struct server_id client_server, uint64_t serial,
                     struct group_id group, const struct feed_query *query)
 {
@@ -98,7 +93,7 @@ void feed_job_cancel(struct server *s, struct server_id client_server, uint64_t 
 void feed_jobs_free(struct server *s)
 {
     for (struct heap_node *node; (node = heap_min(&s->feed->timers)) != NULL;)
-        job_free(s, job_of_timer(node));
+        job_free(s, CONTAINER_OF(node, struct feed_job, timer));
 }
 
 static bool is_for_local_client(const struct server *s, const struct feed_job *job)
@@ -224,16 +219,6 @@ static enum feed_step step_log_job(struct server *s, struct feed_job *job)
     return job->query.flags & FEED_QUERY_INFO ? feed_info_step(s, job) : feed_log_step(s, job);
 }
 
-/* How a replication mode serves its change feed. */
-struct feed_mode {
-    enum feed_step (*step)(struct server *s, struct feed_job *job);
-    bool confirms_leadership; /* See step_job(). */
-};
-
-static const struct feed_mode log_feed = {step_log_job, true};
-static const struct feed_mode site_feed = {feed_multi_step, false};
-static const struct feed_mode paxos_feed = {feed_paxos_step, false};
-
 static uint64_t wait_end_ns(const struct feed_job *job)
 {
     return job->started_at.ns + job->query.wait_ms * NS_PER_MS;
@@ -283,11 +268,11 @@ static enum feed_step step_job(struct server *s, struct feed_job *job)
     if (is_barrier_pending(job) &&
         server_request_timed_out(s, deadline, job->gs->timeouts_postponed_until))
         return feed_job_fail(job, ERROR_NOLEADER);
-    const struct feed_mode *mode = BY_MODE(shard_column(job->shard), &log_feed, &site_feed,
-                                           &paxos_feed);
-    const enum feed_step result = mode->step(s, job);
+    const enum mode_column mode = shard_column(job->shard);
+    const enum feed_step result = BY_MODE(mode, step_log_job(s, job), feed_multi_step(s, job),
+                                          feed_paxos_step(s, job));
     if (result != FEED_STEP_IDLE || s->now.ns < wait_end_ns(job)) return result;
-    if ((job->query.flags & FEED_QUERY_RENEWS) != 0 || !mode->confirms_leadership)
+    if ((job->query.flags & FEED_QUERY_RENEWS) != 0 || shard_is_leaderless(job->shard))
         return FEED_STEP_DONE;
     return feed_job_confirm_leadership(s, job) ? FEED_STEP_DONE : FEED_STEP_WAIT;
 }
@@ -329,7 +314,7 @@ void feed_on_iteration(struct server *s)
 
     f->budget_bytes = BUDGET_BYTES;
     while (f->budget_bytes > 0 && (node = heap_min(&f->timers)) != NULL && node->key <= s->now.ns) {
-        run_job(s, job_of_timer(node));
+        run_job(s, CONTAINER_OF(node, struct feed_job, timer));
         f->budget_bytes -= f->budget_bytes < STEP_COST_BYTES ? f->budget_bytes : STEP_COST_BYTES;
     }
 }

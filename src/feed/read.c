@@ -28,7 +28,7 @@ enum {
 
 struct feed_read {
     struct task task;
-    struct feed_read *next, **prev_next;
+    struct dlist_link link; /* In feed.reads. */
     const struct command *command;
     struct buf streams; /* The name and the id of each remaining stream, as blobs. */
     size_t stream_at;   /* The offset of the current stream in `streams`. */
@@ -129,10 +129,7 @@ static struct server_id choose_replica(const struct server *s, const struct feed
         const uint32_t at = (i + r->n_tries) % n;
         const struct server_id id = at < shard->n_voters ? shard->voters[at]
                                                          : shard->learners[at - shard->n_voters];
-        uint32_t k = 0;
-        while (k < r->n_short && r->short_logs[k].v != id.v)
-            k++;
-        if (k < r->n_short) continue;
+        if (server_ids_contain(r->short_logs, r->n_short, id)) continue;
         *any = true;
         if (can_query_server(s, id)) return id;
     }
@@ -551,8 +548,7 @@ static void read_end(struct server *s, struct task *t)
     cancel_query(s, r);
     if (t->reply->client_ctx != NULL) t->reply->client_ctx->feed_read = NULL;
     if (r->blocks) calls_restart_timer(s, t->reply);
-    *r->prev_next = r->next;
-    if (r->next != NULL) r->next->prev_next = r->prev_next;
+    dlist_remove(&s->feed->reads, &r->link);
     buf_free(&r->streams);
     held_entry_free(s, r->held);
 }
@@ -564,10 +560,7 @@ void feed_read_start(struct server *s, struct client_ctx *c, const struct feed_r
     struct feed_read *r = c->feed_read = task_new(s, c, &kind);
     const uint64_t ms = (uint64_t)call->block_ms;
 
-    r->next = s->feed->reads;
-    r->prev_next = &s->feed->reads;
-    if (r->next != NULL) r->next->prev_next = &r->next;
-    s->feed->reads = r;
+    dlist_append(&s->feed->reads, &r->link);
     r->command = call->command;
     r->count = call->count;
     r->epoch = call->epoch;
@@ -626,7 +619,8 @@ static bool is_query_lost(const struct server *s, const struct feed_read *r)
 
 void feed_reads_sweep(struct server *s)
 {
-    for (struct feed_read *r = s->feed->reads; r != NULL; r = r->next) {
+    for (struct dlist_link *at = s->feed->reads.last; at != NULL; at = at->prev) {
+        struct feed_read *r = CONTAINER_OF(at, struct feed_read, link);
         if (r->serial == 0) continue;
         if (is_query_lost(s, r)) {
             schedule_retry(s, r, (struct server_id){0});

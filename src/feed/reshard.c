@@ -134,11 +134,6 @@ static void put_destination(struct buf *out, const struct server *s, const struc
     buf_putf(out, ",\"mode\":\"%s\"}", policy_mode_name(c->destination_mode));
 }
 
-static bool mode_has(enum policy_mode mode, enum capability capability)
-{
-    return policy_has_capability(&(struct policy){.mode = mode}, capability);
-}
-
 /* Appends the field `next`. Returns false if this server's metadata does not show yet why the
  * stream has ended. */
 static bool put_successors(struct buf *out, const struct server *s, const struct feed_job *job)
@@ -153,7 +148,7 @@ static bool put_successors(struct buf *out, const struct server *s, const struct
         m, bytes_of_str(k != NULL ? k->name.at : job->meta_shard->dropped.name), successors.first);
     name.form = feed_job_form(job);
     if (name.form == FEED_RAW && c != NULL && c->destination_mode != 0 &&
-        !mode_has(c->destination_mode, CAPABILITY_RAW_FEED))
+        !policy_mode_has(c->destination_mode, CAPABILITY_RAW_FEED))
         name.form = FEED_FULL;
     buf_put_u8(out, '[');
     for (uint32_t i = 0; c != NULL && i < successors.n; i++, name.group.v++) {
@@ -187,7 +182,7 @@ bool feed_reshard_is_superseded(const struct meta *m, struct group_id group, str
 
     if (c == NULL || c->source_mode == 0 || meta_keyspace(m, c->keyspace) == NULL) return false;
     /* A source with a leader reports each change, except to a reader within a snapshot. */
-    return !mode_has(c->source_mode, CAPABILITY_LEADER) || bytes_equal(id, BYTES_OF("0")) ||
+    return !policy_mode_has(c->source_mode, CAPABILITY_LEADER) || bytes_equal(id, BYTES_OF("0")) ||
            bytes_start_with(id, "0-");
 }
 

@@ -5,7 +5,6 @@
 #include "feed/feed.h"
 #include "wire/feed_message.h"
 
-struct feed_read;
 struct feed_snapshot;
 struct held_entry;
 
@@ -15,7 +14,7 @@ struct feed {
     uint64_t last_serial; /* The last number given to a query or a job. */
 
     /* The commands of this server's clients (read.h). */
-    struct feed_read *reads;
+    struct dlist reads;
     struct hmap queries;     /* Maps the serial of a query that awaits its outcome to its read. */
     struct held_entry *held; /* See held.h. */
 

@@ -24,13 +24,11 @@ enum { ANNOUNCE_INTERVAL_MS = 1000, CONFLICT_CHECKS_BEFORE_LOG = 5 };
 static void send_address(struct server *s, struct server_id to, struct server_id who,
                          struct bytes address)
 {
-    size_t start;
-    struct buf *body = peer_message_begin(s, to, (struct group_id){META_GROUP}, MESSAGE_MOVED,
-                                          &start);
+    struct buf *body = peer_message_begin(s, to, (struct group_id){META_GROUP}, MESSAGE_MOVED);
     if (body == NULL) return;
     buf_put_u32(body, who.v);
     buf_put_blob(body, address);
-    peer_message_end(s, to, start);
+    peer_message_end(s, to);
 }
 
 bool peer_on_moved_message(struct server *s, struct server_id from, struct bytes body)

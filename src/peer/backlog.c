@@ -90,12 +90,11 @@ static void broadcast_backlogs(struct server *s, struct bytes groups)
 {
     for (uint32_t i = 0; i < s->meta.n_servers; i++) {
         const struct server_id to = s->meta.servers[i]->id;
-        size_t start;
         if (peer_feature_level(s, to) < META_FEATURE_SLOW_LINK) continue;
-        struct buf *body = peer_message_begin(s, to, (struct group_id){0}, MESSAGE_BACKLOG, &start);
+        struct buf *body = peer_message_begin(s, to, (struct group_id){0}, MESSAGE_BACKLOG);
         if (body == NULL) continue;
         buf_put(body, groups.at, groups.len);
-        peer_message_end(s, to, start);
+        peer_message_end(s, to);
     }
 }
 

@@ -122,18 +122,16 @@ void clock_sync_free(struct server *s)
 void clock_sync_send_reading(struct server *s, struct server_id to)
 {
     const struct clock_reading reading = clock_read(&s->peer->clock, s->now);
-    size_t start;
 
     if (!cluster_exchanges_readings(s)) return;
-    struct buf *body = peer_message_begin(s, to, (struct group_id){META_GROUP}, MESSAGE_CLOCK,
-                                          &start);
+    struct buf *body = peer_message_begin(s, to, (struct group_id){META_GROUP}, MESSAGE_CLOCK);
     if (body == NULL) return;
     buf_put_u8(body, (uint8_t)((reading.is_agreed ? BIT_AGREED : 0) |
                                (reading.is_skewed ? BIT_SKEWED : 0)));
     buf_put_u64(body, (uint64_t)reading.monotonic_ms);
     buf_put_u64(body, (uint64_t)reading.wall_ms);
     buf_put_u64(body, (uint64_t)reading.cluster_time_ms);
-    peer_message_end(s, to, start);
+    peer_message_end(s, to);
 }
 
 /* Returns by how much clocks may differ. A remote clock appears to be behind by half a round

@@ -13,6 +13,7 @@
  *
  * If the link between two servers is broken, they connect through a third server
  * (relay.h). */
+#include "base/text.h"
 #include "meta/record.h"
 #include "peer/events.h"
 #include "peer/peer_state.h"
@@ -373,8 +374,7 @@ void server_peer_open(struct server *s, struct conn_id conn, struct bytes addres
         peer_send_hello(s, c);
         return;
     }
-    const size_t len = address.len < META_ADDRESS_MAX ? address.len : META_ADDRESS_MAX;
-    if (len > 0) memcpy(c->address, address.at, len);
+    copy_to_str(c->address, sizeof c->address, address);
     peer_conn_on_accepted(s, c);
 }
 
@@ -389,7 +389,7 @@ void server_peer_closed(struct server *s, struct conn_id conn, const char *why)
     const bool was_up = c->state == PEER_UP && id.v != 0, joins = c == s->peer->join_conn;
     char address[sizeof c->address], name[META_LABEL_MAX];
     memcpy(address, c->address, sizeof address);
-    if (c->probe != NULL) probe_record_result(s, c, PROBE_NO_REPLY, bytes_of_str(why));
+    probe_record_result(s, c, PROBE_NO_REPLY, bytes_of_str(why));
     on_conn_lost(s, c);
     if (joins)
         notice_log_event(s, NOTICE_JOINING, 0, LOG_INFO, "lost the connection with %s: %s", address,

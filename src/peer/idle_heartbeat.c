@@ -26,6 +26,7 @@
  *    MESSAGE_IDLE body: u8 kind (1 BEAT, 2 WAKE, 3 DENY), u64 value (the checksum of a
  *                       BEAT, 1 in a DENY for one group, otherwise 0) */
 #include "base/hash.h"
+#include "base/minmax.h"
 #include "base/mutation.h"
 #include "peer/peer_state.h"
 #include "replication/raft/raft.h"
@@ -110,13 +111,12 @@ static uint64_t heartbeat_timeout_ns(const struct server *s, const struct peer_c
 static bool send_idle_message(struct server *s, struct server_id to, struct group_id group,
                               uint8_t kind, uint64_t sum)
 {
-    size_t start;
-    struct buf *body = peer_message_begin(s, to, group, MESSAGE_IDLE, &start);
+    struct buf *body = peer_message_begin(s, to, group, MESSAGE_IDLE);
 
     if (body == NULL) return false;
     buf_put_u8(body, kind);
     buf_put_u64(body, sum);
-    peer_message_end(s, to, start);
+    peer_message_end(s, to);
     return true;
 }
 
@@ -167,17 +167,10 @@ void idle_heartbeat_on_follower_woken(struct server *s, struct group_state *gs)
 
 /* ---- receiving ---- */
 
-static struct shard *find_local_replica(const struct server *s, struct group_id group,
-                                        struct group_state **gs)
-{
-    *gs = server_group_state_find(s, group);
-    return group_state_replica(*gs);
-}
-
 static void report_peer_unresponsive(struct server *s, struct group_id group, struct server_id peer)
 {
-    struct group_state *gs;
-    struct shard *shard = find_local_replica(s, group, &gs);
+    struct group_state *gs = server_group_state_find(s, group);
+    struct shard *shard = group_state_replica(gs);
 
     if (shard != NULL && shard_on_peer_unreachable(shard, peer, s->now))
         group_state_mark_dirty(s, gs);
@@ -201,8 +194,8 @@ void idle_heartbeat_on_raft_message(struct server *s, struct peer_conn *c, struc
 
 static void on_wake_message(struct server *s, struct peer_conn *c, struct group_id group)
 {
-    struct group_state *gs;
-    struct shard *shard = find_local_replica(s, group, &gs);
+    struct group_state *gs = server_group_state_find(s, group);
+    struct shard *shard = group_state_replica(gs);
 
     set_remove(&c->idle_groups_in, group);
     if (shard != NULL && shard_on_leader_wake(shard, c->id, s->now)) group_state_mark_dirty(s, gs);
@@ -320,9 +313,7 @@ void idle_heartbeat_check_timeouts(struct server *s)
  * are due at the same times, so that one event loop iteration sends them all. */
 static void send_heartbeat_if_due(struct server *s, struct peer_conn *c)
 {
-    const struct instant replied = c->last_contact.ns > c->heartbeats_started_at.ns
-                                       ? c->last_contact
-                                       : c->heartbeats_started_at;
+    const uint64_t replied_ns = max_u64(c->last_contact.ns, c->heartbeats_started_at.ns);
 
     if (s->now.ns >= c->next_heartbeat_at.ns) {
         c->next_heartbeat_at.ns = (s->now.ns / heartbeat_interval_ns(s) + 1) *
@@ -331,7 +322,7 @@ static void send_heartbeat_if_due(struct server *s, struct peer_conn *c)
                                 c->idle_groups_out.checksum);
     }
     peer_set_timer_if_earlier(&s->peer->idle_heartbeat_at, c->next_heartbeat_at.ns);
-    peer_set_timer_if_earlier(&s->peer->idle_heartbeat_at, replied.ns + heartbeat_timeout_ns(s, c));
+    peer_set_timer_if_earlier(&s->peer->idle_heartbeat_at, replied_ns + heartbeat_timeout_ns(s, c));
 }
 
 void idle_heartbeat_send_due(struct server *s)

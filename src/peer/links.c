@@ -87,11 +87,10 @@ static void send_report(struct server *s, enum message_kind kind, struct bytes r
 {
     for (uint32_t i = 0; i < s->meta.n_servers; i++) {
         const struct server_id to = s->meta.servers[i]->id;
-        size_t start;
-        struct buf *body = peer_message_begin(s, to, (struct group_id){0}, kind, &start);
+        struct buf *body = peer_message_begin(s, to, (struct group_id){0}, kind);
         if (body == NULL) continue;
         buf_put(body, report.at, report.len);
-        peer_message_end(s, to, start);
+        peer_message_end(s, to);
     }
 }
 

@@ -108,9 +108,8 @@ void peer_set_meta_address(struct server *s, struct server_id id, const char *ad
     if (bytes_equal(meta_text_bytes(&p->address), to)) return;
     peer_set_address(s, p, to);
     /* Any direct connection that this server opened to the peer still uses the old address. */
-    if (peer_is_dialed_directly(p)) {
+    if (peer_is_dialed_directly(p))
         peer_conn_close(s, p->send_conn, "the server's address has changed");
-    }
 }
 
 void peer_remove(struct server *s, struct server_id id)

@@ -3,11 +3,10 @@
  * interpret message bodies. Each higher module registers a handler for its message kinds.
  *
  *      peers_register_handler(s, MESSAGE_REPORT, handle_report_message);   once, at startup
- *      size_t start;
- *      struct buf *body = peer_message_begin(s, to, group, MESSAGE_REPORT, &start);
+ *      struct buf *body = peer_message_begin(s, to, group, MESSAGE_REPORT);
  *      if (body != NULL) {                                    NULL if it cannot be sent
  *          report_encode(body, &report);
- *          peer_message_end(s, to, start);                    sent in this iteration
+ *          peer_message_end(s, to);                           sent in this iteration
  *      }
  *  P1  The messages of one send queue (send_queue.h) arrive in order as long as the same connection
  *      stays up, and so do the urgent messages. Small messages may overtake a large one. An urgent
@@ -55,6 +54,7 @@ struct peer { /* Another server of the cluster. */
     /* Small messages for the peer that were queued in this event loop iteration and will
      * share one frame. */
     struct buf batch;
+    size_t message_start; /* The offset in `batch` of the message that is being written. */
     uint64_t traffic[PEER_TRAFFIC_END];
     struct instant last_contact; /* When the last frame from the peer arrived. */
     /* When the last frame arrived that proves that the link works in both directions. A
@@ -126,21 +126,21 @@ typedef bool peer_message_fn(struct server *s, const struct peer_message *messag
 void peers_register_handler(struct server *s, enum message_kind kind, peer_message_fn *handler);
 
 /* Starts a message to server `to`, and returns the buffer to which the caller appends the
- * body. The caller then passes `*start`, the message's offset in that buffer, to
- * peer_message_end(). Returns NULL if there is no connection or its output is full. */
+ * body before it calls peer_message_end(). Returns NULL if there is no connection or its output is
+ * full. */
 struct buf *peer_message_begin(struct server *s, struct server_id to, struct group_id group,
-                               enum message_kind kind, size_t *start);
+                               enum message_kind kind);
 /* Finishes the message that peer_message_begin() started. */
-void peer_message_end(struct server *s, struct server_id to, size_t start);
+void peer_message_end(struct server *s, struct server_id to);
 /* Finishes a small message that must not wait for the group's bulk data, such as a
  * heartbeat. */
-void peer_message_end_urgent(struct server *s, struct server_id to, size_t start);
+void peer_message_end_urgent(struct server *s, struct server_id to);
 /* Returns the backpressure on the replication messages of a group. */
 struct backpressure peers_backpressure(const struct server *s, struct group_id group);
 /* Finishes the message that peer_message_begin() started, and includes the large value `external`
  * by reference instead of copying it. external->at is the offset, in the buffer that
  * peer_message_begin() returned, at which the value belongs. */
-void peer_message_end_with_external(struct server *s, struct server_id to, size_t start,
+void peer_message_end_with_external(struct server *s, struct server_id to,
                                     const struct external_section *external);
 struct peer_unsent {
     uint64_t small_bytes, large_bytes; /* Large messages are sent in pieces. */

@@ -11,19 +11,12 @@ enum { CLAIM_VALID_MS = 10000 };
 
 /* ---- the list ---- */
 
-static bool sorts_before(struct bytes a, struct bytes b)
-{
-    const int order = memcmp(a.at, b.at, a.len < b.len ? a.len : b.len);
-
-    return order != 0 ? order < 0 : a.len < b.len;
-}
-
 static void insert_sorted(struct probes *probes, struct bytes address)
 {
     uint32_t i = probes->n++;
 
     check(probes->n <= SERVER_JOIN_MAX);
-    for (; i > 0 && sorts_before(address, probes->at[i - 1].address); i--)
+    for (; i > 0 && bytes_compare(address, probes->at[i - 1].address) < 0; i--)
         probes->at[i].address = probes->at[i - 1].address;
     probes->at[i].address = address;
 }

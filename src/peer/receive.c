@@ -43,14 +43,13 @@ static bool on_raft_message(struct server *s, struct peer_conn *c, const struct 
 static bool on_early_message(struct server *s, const struct peer_conn *c, const struct message *m)
 {
     struct forward f;
-    size_t start;
 
     if (m->kind != MESSAGE_FORWARD) return true;
     if (!forward_decode(m->body, &f)) return false;
-    struct buf *body = peer_message_begin(s, c->id, m->group, MESSAGE_FORWARD_REPLY, &start);
+    struct buf *body = peer_message_begin(s, c->id, m->group, MESSAGE_FORWARD_REPLY);
     if (body == NULL) return true;
     forward_reply_encode(body, &(struct forward_reply){.id = f.id, .status = FORWARD_REFUSED});
-    peer_message_end(s, c->id, start);
+    peer_message_end(s, c->id);
     return true;
 }
 
@@ -60,7 +59,7 @@ static bool on_message(struct server *s, struct peer_conn *c, const struct messa
     const struct peer_message message = {c->id, m->group, m->body, block};
 
     if (UNLIKELY(!s->wal_open)) return on_early_message(s, c, m);
-    switch (m->kind) {
+    switch ((int)m->kind) {
     case MESSAGE_RAFT: return on_raft_message(s, c, m, block);
     case MESSAGE_IDLE: return idle_heartbeat_on_message(s, c, m->group, m->body);
     case MESSAGE_MOVED: return peer_on_moved_message(s, c->id, m->body);
@@ -69,29 +68,8 @@ static bool on_message(struct server *s, struct peer_conn *c, const struct messa
     case MESSAGE_BACKLOG: return backlog_on_message(s, m->body);
     case MESSAGE_LINKS: return links_on_message(s, &message);
     case MESSAGE_TLS_FAILURES: return tls_failure_on_message(s, &message);
-    case MESSAGE_FORWARD:
-    case MESSAGE_FORWARD_REPLY:
-    case MESSAGE_STATUS:
-    case MESSAGE_CAUSAL:
-    case MESSAGE_SCRIPT:
-    case MESSAGE_WAITER:
-    case MESSAGE_ABSENCE:
-    case MESSAGE_COPIES:
-    case MESSAGE_THROTTLE:
-    case MESSAGE_ACCESSES:
-    case MESSAGE_EVICT:
-    case MESSAGE_INTEGRITY:
-    case MESSAGE_CHANNEL:
-    case MESSAGE_RESHARD:
-    case MESSAGE_FEED:
-    case MESSAGE_PAUSED:
-    case MESSAGE_RETENTION:
-    case MESSAGE_DEPARTURE:
-    case MESSAGE_ADMIN_TUNNEL:
-    case MESSAGE_REPORT: return s->peer->handlers[m->kind](s, &message);
-    case MESSAGE_KIND_END: break;
     }
-    return false;
+    return s->peer->handlers[m->kind](s, &message);
 }
 
 void peers_register_handler(struct server *s, enum message_kind kind, peer_message_fn *handler)
@@ -107,12 +85,9 @@ static bool on_batch(struct server *s, struct peer_conn *c, struct bytes body, s
     struct cursor in = cursor_of(body);
     struct message m;
     enum message_result got;
-    while ((got = message_decode(&in, &m)) == MESSAGE_OK) {
-        if (!on_message(s, c, &m, block)) {
-            got = MESSAGE_MALFORMED;
-            break;
-        }
-    }
+    do
+        got = message_decode(&in, &m);
+    while (got == MESSAGE_OK && on_message(s, c, &m, block));
     if (got == MESSAGE_END) return true;
     return peer_refuse(s, c, "malformed message");
 }
@@ -169,24 +144,6 @@ static bool on_data_frame(struct server *s, struct peer_conn *c, const struct fr
     return f.kind == FRAME_BATCH ? on_batch(s, c, f.body, NULL) : on_piece(s, c, f.body);
 }
 
-static bool on_mark_or_receipt(struct server *s, struct peer_conn *c, const struct frame *f)
-{
-    if (transmit_on_mark_or_receipt(s, c, f)) return true;
-    return peer_refuse(s, c, "malformed mark or receipt");
-}
-
-static bool on_busy_notice(struct server *s, struct peer_conn *c, struct bytes body)
-{
-    if (c->id.v == 0 || busy_on_notice(s, c, body)) return true;
-    return peer_refuse(s, c, "malformed busy notice");
-}
-
-static bool on_keepalive(struct server *s, struct peer_conn *c, struct bytes body)
-{
-    if (keepalive_on_frame(s, c, body)) return true;
-    return peer_refuse(s, c, "malformed keepalive");
-}
-
 static bool on_frame(struct server *s, struct peer_conn *c, const struct frame *f)
 {
     if (c->probe != NULL) return probe_on_frame(s, c, f);
@@ -208,29 +165,19 @@ static bool on_frame(struct server *s, struct peer_conn *c, const struct frame *
         if (p != NULL) p->busy_since.ns = 0;
         if (p != NULL && c->state == PEER_UP) p->last_reply_at = s->now;
     }
-    switch (f->kind) {
-    case FRAME_HELLO: return peer_on_hello(s, c, f);
-    case FRAME_PROOF: return peer_on_proof(s, c, f);
-    case FRAME_JOIN:
-    case FRAME_JOINED:
-    case FRAME_BATCH:
-    case FRAME_BUSY:
-    case FRAME_KEEPALIVE:
-    case FRAME_PROBE:
-    case FRAME_PING:
-    case FRAME_MARK:
-    case FRAME_RECEIPT:
-    case FRAME_COMPRESSED:
-    case FRAME_PIECE: break;
-    case FRAME_REFUSED:
-    case FRAME_KIND_END: check(false);
-    }
+    if (f->kind == FRAME_HELLO) return peer_on_hello(s, c, f);
+    if (f->kind == FRAME_PROOF) return peer_on_proof(s, c, f);
     if (c->state != PEER_UP)
         return peer_refuse(s, c, "received a message before the handshake was complete");
-    if (f->kind == FRAME_KEEPALIVE) return on_keepalive(s, c, f->body);
-    if (f->kind == FRAME_BUSY) return on_busy_notice(s, c, f->body);
+    if (f->kind == FRAME_KEEPALIVE)
+        return keepalive_on_frame(s, c, f->body) || peer_refuse(s, c, "malformed keepalive");
+    if (f->kind == FRAME_BUSY)
+        return c->id.v == 0 || busy_on_notice(s, c, f->body) ||
+               peer_refuse(s, c, "malformed busy notice");
     if (f->kind == FRAME_PING) return ping_on_frame(s, c, f->body);
-    if (f->kind == FRAME_MARK || f->kind == FRAME_RECEIPT) return on_mark_or_receipt(s, c, f);
+    if (f->kind == FRAME_MARK || f->kind == FRAME_RECEIPT)
+        return transmit_on_mark_or_receipt(s, c, f) ||
+               peer_refuse(s, c, "malformed mark or receipt");
     if (f->kind == FRAME_JOIN) return peer_on_join_request(s, c, f);
     if (f->kind == FRAME_PROBE) return probe_on_request(s, c, f);
     if (f->kind == FRAME_JOINED) return peer_on_join_reply(s, c, f);

@@ -67,8 +67,7 @@ static bool is_direct_and_alive(const struct server *s, const struct peer *p)
 
 static bool send_relay_message(struct server *s, struct server_id next, const struct relay_msg *m)
 {
-    size_t start;
-    struct buf *body = peer_message_begin(s, next, (struct group_id){0}, MESSAGE_RELAY, &start);
+    struct buf *body = peer_message_begin(s, next, (struct group_id){0}, MESSAGE_RELAY);
 
     if (body == NULL) return false;
     buf_put_u8(body, m->kind);
@@ -77,7 +76,7 @@ static bool send_relay_message(struct server *s, struct server_id next, const st
     buf_put_u64(body, m->tunnel);
     buf_put_u64(body, m->offset);
     buf_put(body, m->data.at, m->data.len);
-    peer_message_end(s, next, start);
+    peer_message_end(s, next);
     return true;
 }
 

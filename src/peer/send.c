@@ -50,7 +50,7 @@ void peer_flush_batch(struct server *s, struct peer *p)
 /* ---- outgoing messages ---- */
 
 struct buf *peer_message_begin(struct server *s, struct server_id to, struct group_id group,
-                               enum message_kind kind, size_t *start)
+                               enum message_kind kind)
 {
     struct peer *p = peer_find(s, to);
     if (p == NULL || p->send_conn == NULL) return NULL;
@@ -61,32 +61,32 @@ struct buf *peer_message_begin(struct server *s, struct server_id to, struct gro
         return NULL;
     if (kind == MESSAGE_FORWARD) p->forwarded_at = s->now;
     peer_conn_activate(s, p->send_conn);
-    *start = message_begin(&p->batch, group, kind);
+    p->message_start = message_begin(&p->batch, group, kind);
     return &p->batch;
 }
 
-void peer_message_end(struct server *s, struct server_id to, size_t start)
+void peer_message_end(struct server *s, struct server_id to)
 {
     struct peer *p = peer_find(s, to);
-    message_end(&p->batch, start);
-    send_queues_enqueue_if_blocked(s, p, start, NULL);
+    message_end(&p->batch, p->message_start);
+    send_queues_enqueue_if_blocked(s, p, p->message_start, NULL);
     if (p->batch.len > BATCH_BYTES) peer_flush_batch(s, p);
 }
 
-void peer_message_end_urgent(struct server *s, struct server_id to, size_t start)
+void peer_message_end_urgent(struct server *s, struct server_id to)
 {
     struct peer *p = peer_find(s, to);
-    check(p->batch.len - start <= PIECE_BYTES_MAX);
-    message_end(&p->batch, start);
+    check(p->batch.len - p->message_start <= PIECE_BYTES_MAX);
+    message_end(&p->batch, p->message_start);
     if (p->batch.len > BATCH_BYTES) peer_flush_batch(s, p);
 }
 
-void peer_message_end_with_external(struct server *s, struct server_id to, size_t start,
+void peer_message_end_with_external(struct server *s, struct server_id to,
                                     const struct external_section *external)
 {
     struct peer *p = peer_find(s, to);
-    message_end_with_extra(&p->batch, start, external->len);
-    send_queues_enqueue_if_blocked(s, p, start, external);
+    message_end_with_extra(&p->batch, p->message_start, external->len);
+    send_queues_enqueue_if_blocked(s, p, p->message_start, external);
 }
 
 struct peer_unsent peer_unsent_bytes(const struct server *s, struct server_id id)

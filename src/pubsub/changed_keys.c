@@ -32,18 +32,18 @@ static void send_changed_keys(struct server *s, struct pubsub_peer *o, bool all,
     struct notifications_change c;
 
     do {
-        size_t start;
-        struct buf *body = pubsub_message_begin(s, o->id, PUBSUB_MSG_CHANGED, &start);
+        struct buf *body = pubsub_message_begin(s, o->id, PUBSUB_MSG_CHANGED);
         o->changed_keys_sent++;
         if (body == NULL) return;
         buf_put_u64(body, o->changed_keys_sent);
         buf_put_u8(body, all);
-        while (body->len - start < MESSAGE_BYTES && notifications_next_change(&in, &c)) {
+        const size_t end = body->len + MESSAGE_BYTES;
+        while (body->len < end && notifications_next_change(&in, &c)) {
             if (peer_has_own_replica(s, o, &c)) continue;
             buf_put_varint(body, c.writer.server.v == o->id.v ? c.writer.client : 0);
             buf_put_blob(body, c.key);
         }
-        peer_message_end(s, o->id, start);
+        peer_message_end(s, o->id);
         all = false;
     } while (cursor_remaining(&in) > 0);
 }

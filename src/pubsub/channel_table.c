@@ -139,14 +139,6 @@ bool channel_table_clear(struct channel_table *r, uint32_t channels_max)
 
 bool channel_table_next(const struct channel_table *r, uint64_t *at, struct pubsub_channel **c)
 {
-    uint64_t key;
-    void *value;
-
-    if (*c != NULL && (*c)->next != NULL) {
-        *c = (*c)->next;
-        return true;
-    }
-    if (!hmap_next(&r->by_hash, at, &key, &value)) return false;
-    *c = value;
-    return true;
+    *c = *c != NULL && (*c)->next != NULL ? (*c)->next : hmap_next_value(&r->by_hash, at);
+    return *c != NULL;
 }

@@ -37,17 +37,17 @@ static void confirm_subscription(struct reply *r, struct subscription *l)
 /* Sets the time at which a task stops waiting for the acknowledgements of the other servers. A
  * starting server is still connecting and learning the round-trip times, so its wait counts from
  * the end of the start. After a timeout, later commands would not wait for distant servers either. */
-static void schedule_ack_timeout(struct server *s, struct task *t, struct instant *since)
+static void schedule_ack_timeout(struct server *s, struct task *t)
 {
-    if (since->ns == 0 || (s->route->awaits_subscriptions && s->channel->sync_started_at.ns != 0))
-        *since = s->now;
-    t->deadline.ns = since->ns + server_timeout_ns(s, ACK_WAIT_MS, 2);
+    if (t->deadline.ns == 0 ||
+        (s->route->awaits_subscriptions && s->channel->sync_started_at.ns != 0))
+        t->step_state = s->now.ns;
+    t->deadline.ns = t->step_state + server_timeout_ns(s, ACK_WAIT_MS, 2);
     task_schedule_wakeup(s, t->deadline);
 }
 
 struct subscribe_task {
     struct task task;
-    struct instant waits_since;
     struct subscription **subscriptions;
     uint32_t n;
 };
@@ -63,9 +63,13 @@ static bool are_all_acknowledged(struct server *s, const struct subscribe_task *
     return true;
 }
 
-static void subscribe_confirm(struct server *s, struct subscribe_task *t)
+/* Confirms the subscriptions, also if some server has not acknowledged them in time. */
+static void subscribe_confirm(struct server *s, struct task *task)
 {
-    struct reply r = {&t->task.reply->bytes, t->task.resp};
+    const struct subscribe_task *t = (struct subscribe_task *)(void *)task;
+    struct reply r = {&task->reply->bytes, task->resp};
+
+    (void)are_all_acknowledged(s, t, true);
 
     for (uint32_t i = 0; i < t->n; i++)
         confirm_subscription(&r, t->subscriptions[i]);
@@ -78,23 +82,12 @@ static void subscribe_confirm(struct server *s, struct subscribe_task *t)
 
 static bool subscribe_step(struct server *s, struct task *task)
 {
-    struct subscribe_task *t = (struct subscribe_task *)(void *)task;
-
-    if (!are_all_acknowledged(s, t, false)) {
-        schedule_ack_timeout(s, task, &t->waits_since);
+    if (!are_all_acknowledged(s, (struct subscribe_task *)(void *)task, false)) {
+        schedule_ack_timeout(s, task);
         return false;
     }
-    subscribe_confirm(s, t);
+    subscribe_confirm(s, task);
     return true;
-}
-
-/* Confirms the subscriptions although some server has not acknowledged them in time. */
-static void subscribe_on_timeout(struct server *s, struct task *task)
-{
-    struct subscribe_task *t = (struct subscribe_task *)(void *)task;
-
-    (void)are_all_acknowledged(s, t, true);
-    subscribe_confirm(s, t);
 }
 
 static void subscribe_end(struct server *s, struct task *task)
@@ -106,7 +99,7 @@ static void subscribe_end(struct server *s, struct task *task)
 
 static const struct task_kind subscribe_kind = {.size = sizeof(struct subscribe_task),
                                                 .step = subscribe_step,
-                                                .on_timeout = subscribe_on_timeout,
+                                                .on_timeout = subscribe_confirm,
                                                 .cleanup = subscribe_end};
 
 void pubsub_subscribe(struct server *s, struct client_ctx *c, enum subscription_kind kind,
@@ -127,11 +120,6 @@ void pubsub_subscribe(struct server *s, struct client_ctx *c, enum subscription_
 
 /* ---- confirming a change of the requested notifications ---- */
 
-struct interests_task {
-    struct task task;
-    struct instant waits_since;
-};
-
 static void confirm_interests(struct server *s, struct task *t)
 {
     const struct client_ctx *c = t->reply->client_ctx;
@@ -145,7 +133,7 @@ static void confirm_interests(struct server *s, struct task *t)
 static bool confirm_interests_step(struct server *s, struct task *t)
 {
     if (!pubsub_is_change_acked(s, s->channel->interests_change, false)) {
-        schedule_ack_timeout(s, t, &((struct interests_task *)(void *)t)->waits_since);
+        schedule_ack_timeout(s, t);
         return false;
     }
     confirm_interests(s, t);
@@ -154,10 +142,7 @@ static bool confirm_interests_step(struct server *s, struct task *t)
 
 void pubsub_reply_after_peer_acks(struct server *s, struct client_ctx *c)
 {
-    static const struct task_kind kind = {.size = sizeof(struct interests_task),
-                                          .step = confirm_interests_step,
-                                          .on_timeout = confirm_interests};
-    struct task *t = task_new(s, c, &kind);
+    struct task *t = task_new_wait(s, c, confirm_interests_step, confirm_interests);
 
     pubsub_update_interests(s);
     task_start(s, t);
@@ -233,9 +218,7 @@ bool pubsub_scope_includes(const struct pubsub_scope *scope, struct server_id se
     if (scope == NULL) return true;
     if (channel->kind == CHANNEL_SHARD)
         return slot_set_contains(&scope->slots, key_slot(channel_name(channel)));
-    for (uint32_t i = 0; i < scope->n_servers; i++)
-        if (scope->servers[i].v == server.v) return true;
-    return false;
+    return server_ids_contain(scope->servers, scope->n_servers, server);
 }
 
 static uint64_t count_cluster_subscribers(const struct server *s, enum subscription_kind kind,
@@ -271,14 +254,11 @@ void pubsub_numsub(struct server *s, struct client_ctx *c, enum subscription_kin
 void pubsub_channels(struct server *s, struct client_ctx *c, enum subscription_kind kind,
                      const struct pubsub_scope *scope, const struct bytes *args, uint32_t n_args)
 {
-    if (n_args <= 3) {
+    if (n_args <= 3)
         pubsub_list_channels(s, c, kind, scope, n_args == 3 ? args[2] : BYTES_OF("*"));
-        return;
-    }
-    struct reply error = immediate_reply_begin(c);
-    reply_errorf(&error,
-                 "ERR unknown subcommand or wrong number of arguments for '%.*s'. Try "
-                 "PUBSUB HELP.",
-                 BYTES_ARGS(args[1]));
-    immediate_reply_end(s, c);
+    else
+        client_reply_errorf(s, c,
+                            "ERR unknown subcommand or wrong number of arguments for '%.*s'. Try "
+                            "PUBSUB HELP.",
+                            BYTES_ARGS(args[1]));
 }

@@ -8,17 +8,11 @@
  * per-iteration budget. That slows the publishers down, and loses no message. */
 enum { QUEUE_BYTES_MAX = 64 << 20 };
 
-struct publish_task {
-    struct task task;
-    bool is_done;
-    uint64_t subscribers;
-};
-
 struct queued_message {
     struct queued_message *next;
     enum subscription_kind kind;
     bool is_origin, has_begun;
-    struct publish_task *task; /* The command that waits for this message, or NULL. */
+    struct task *task; /* The command that waits for this message, or NULL. */
     struct pubsub_delivery delivery;
     /* The other servers whose patterns are not matched yet, as an array of struct server_id. */
     struct buf servers;
@@ -65,11 +59,9 @@ static struct queued_message *enqueue(struct server *s, enum subscription_kind k
 
     *m = (struct queued_message){.kind = kind,
                                  .is_origin = from == NULL,
-                                 .delivery = {{m->bytes, name.len},
-                                              {m->bytes + name.len, payload.len},
-                                              NULL,
-                                              known_change(from),
-                                              false},
+                                 .delivery = {.name = {m->bytes, name.len},
+                                              .payload = {m->bytes + name.len, payload.len},
+                                              .known_change = known_change(from)},
                                  .servers = buf_new(s->mem)};
     if (name.len > 0) memcpy(m->bytes, name.at, name.len);
     if (payload.len > 0) memcpy(m->bytes + name.len, payload.at, payload.len);
@@ -99,16 +91,6 @@ void match_queue_free(struct server *s)
 
 /* ---- matching the first message ---- */
 
-static void begin_message(struct server *s, struct queued_message *m)
-{
-    uint64_t at = 0;
-    void *value;
-
-    m->has_begun = true;
-    while (m->is_origin && (value = hmap_next_value(&s->channel->peers, &at)) != NULL)
-        buf_put(&m->servers, &((struct pubsub_peer *)value)->id, sizeof(struct server_id));
-}
-
 /* Continues to match the message against `r`, the subscriptions of one server. Returns false if
  * this iteration's budget is used up. */
 static bool match_server_patterns(struct server *s, struct queued_message *m,
@@ -137,9 +119,13 @@ static bool match_server_patterns(struct server *s, struct queued_message *m,
  * budget is used up before the end. */
 static bool match_message(struct server *s, struct queued_message *m)
 {
+    struct pubsub_peer *o;
     struct server_id id;
 
-    if (!m->has_begun) begin_message(s, m);
+    for (uint64_t at = 0;
+         !m->has_begun && m->is_origin && (o = hmap_next_value(&s->channel->peers, &at)) != NULL;)
+        buf_put(&m->servers, &o->id, sizeof o->id);
+    m->has_begun = true;
     if (!m->is_delivered_here) {
         if (!match_server_patterns(s, m, &s->channel->local_channels)) return false;
         m->is_delivered_here = true;
@@ -147,7 +133,7 @@ static bool match_message(struct server *s, struct queued_message *m)
     }
     for (; m->servers.len > 0; m->servers.len -= sizeof id) {
         memcpy(&id, m->servers.at + m->servers.len - sizeof id, sizeof id);
-        struct pubsub_peer *o = hmap_find(&s->channel->peers, id.v);
+        o = hmap_find(&s->channel->peers, id.v);
         if (o == NULL) continue;
         if (!match_server_patterns(s, m, &o->subscriptions)) return false;
         if (m->current_subscribers == 0) continue;
@@ -162,11 +148,10 @@ static void match_within_budget(struct server *s)
     struct match_queue *q = &s->channel->match_queue;
 
     while (q->first != NULL && match_message(s, q->first)) {
-        struct publish_task *t = q->first->task;
+        struct task *t = q->first->task;
         if (t != NULL) {
-            t->subscribers = q->first->subscribers;
-            t->is_done = true;
-            task_wake(s, &t->task);
+            reply_int(TASK_REPLY(t), (int64_t)q->first->subscribers);
+            task_wake(s, t);
             task_schedule_wakeup(s, s->now);
         }
         free_first_message(s);
@@ -214,16 +199,12 @@ bool match_queue_is_needed(const struct server *s, const struct command *command
            must_queue(s, publish_command_kind(command), args[1].len, true);
 }
 
-static bool publish_step(struct server *s, struct task *task)
+/* Sleeps until match_within_budget() has written the reply. */
+static bool publish_step(struct server *s, struct task *t)
 {
-    const struct publish_task *t = (struct publish_task *)(void *)task;
-
-    if (!t->is_done) {
-        task_sleep(s, task);
-        return false;
-    }
-    reply_int(&(struct reply){&task->reply->bytes, task->resp}, (int64_t)t->subscribers);
-    return true;
+    if (t->reply->bytes.len > 0) return true;
+    task_sleep(s, t);
+    return false;
 }
 
 /* The queued message may keep a pointer to the task, because a sleeping task is not freed when its
@@ -231,11 +212,9 @@ static bool publish_step(struct server *s, struct task *task)
 void match_queue_execute_publish(struct server *s, struct client_ctx *c,
                                  const struct command *command, const struct bytes *args)
 {
-    static const struct task_kind kind = {.size = sizeof(struct publish_task),
-                                          .step = publish_step};
-    struct publish_task *t = task_new(s, c, &kind);
+    struct task *t = task_new_wait(s, c, publish_step, NULL);
 
     enqueue(s, publish_command_kind(command), args[1], args[2], NULL)->task = t;
     match_within_budget(s);
-    task_start(s, &t->task);
+    task_start(s, t);
 }

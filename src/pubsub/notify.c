@@ -63,13 +63,12 @@ void notify_publish_shard_events(struct server *s, struct shard *shard)
 }
 
 /* Returns whether `channel` has the form "<prefix><database>__:<rest>", and sets `rest`. */
-static bool is_event_channel(struct bytes channel, struct bytes prefix, struct bytes *rest)
+static bool is_event_channel(struct bytes channel, const char *prefix, struct bytes *rest)
 {
-    if (channel.len < prefix.len || memcmp(channel.at, prefix.at, prefix.len) != 0) return false;
-    const uint8_t *colon = memchr(channel.at, ':', channel.len);
-    if (colon == NULL) return false;
-    *rest = (struct bytes){colon + 1, (size_t)(channel.at + channel.len - colon - 1)};
-    return true;
+    struct bytes head;
+
+    *rest = channel;
+    return bytes_start_with(channel, prefix) && bytes_pop_until(rest, ':', &head);
 }
 
 bool notify_is_visible(const struct client_ctx *c, enum command_id via, struct bytes channel,
@@ -77,8 +76,8 @@ bool notify_is_visible(const struct client_ctx *c, enum command_id via, struct b
 {
     struct bytes rest;
 
-    if (is_event_channel(channel, BYTES_OF("__keyspace@"), &rest))
+    if (is_event_channel(channel, "__keyspace@", &rest))
         return client_may_see_key(c, via, rest, EXPOSES_NAME);
-    return message == NULL || !is_event_channel(channel, BYTES_OF("__keyevent@"), &rest) ||
+    return message == NULL || !is_event_channel(channel, "__keyevent@", &rest) ||
            client_may_see_key(c, via, *message, EXPOSES_NAME);
 }

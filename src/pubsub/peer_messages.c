@@ -61,12 +61,12 @@ struct pubsub_peer *pubsub_get_peer(struct server *s, struct server_id id)
 }
 
 struct buf *pubsub_message_begin(struct server *s, struct server_id to,
-                                 enum pubsub_message_kind kind, size_t *start)
+                                 enum pubsub_message_kind kind)
 {
     const struct group_id none = {0};
     struct buf *body = s->meta.cluster.feature_level < PUBSUB_FEATURE
                            ? NULL
-                           : peer_message_begin(s, to, none, MESSAGE_CHANNEL, start);
+                           : peer_message_begin(s, to, none, MESSAGE_CHANNEL);
 
     if (body != NULL) buf_put_u8(body, (uint8_t)kind);
     return body;
@@ -133,8 +133,7 @@ static bool send_subscription_changes(struct server *s, struct pubsub_peer *o)
 
     o->change_sent_at = s->now;
     for (uint32_t i = 0; i < MESSAGES_PER_ITERATION; i++) {
-        size_t start;
-        struct buf *body = pubsub_message_begin(s, o->id, PUBSUB_MSG_SUBSCRIPTIONS, &start);
+        struct buf *body = pubsub_message_begin(s, o->id, PUBSUB_MSG_SUBSCRIPTIONS);
         if (body == NULL) return false;
         const size_t upto_at = body->len + sizeof(uint64_t);
         buf_put_u64(body, o->sent_change);
@@ -143,7 +142,7 @@ static bool send_subscription_changes(struct server *s, struct pubsub_peer *o)
         buf_put_u8(body,
                    (uint8_t)((pubsub->interests.wants_changed_keys ? WANTS_KEYS : 0) |
                              (pubsub->interests.wants_script_commands ? WANTS_SCRIPT_LINES : 0)));
-        for (; c != NULL && body->len - start < SUBSCRIPTIONS_MESSAGE_BYTES; c = c->newer) {
+        for (; c != NULL && body->len - upto_at < SUBSCRIPTIONS_MESSAGE_BYTES; c = c->newer) {
             buf_put_u8(body, (uint8_t)c->kind);
             buf_put_varint(body, c->n_subscribers);
             buf_put_blob(body, channel_name(c));
@@ -151,7 +150,7 @@ static bool send_subscription_changes(struct server *s, struct pubsub_peer *o)
         }
         if (c == NULL) o->sent_change = pubsub->last_change;
         store_u64le(body->at + upto_at, o->sent_change);
-        peer_message_end(s, o->id, start);
+        peer_message_end(s, o->id);
         if (c == NULL) return true;
     }
     return false;
@@ -262,16 +261,14 @@ static bool deliver_out_of_order_parts(struct server *s, struct pubsub_peer *o, 
 /* Frees the state of one server that has left the cluster, if there is such a server. */
 static void free_removed_server(struct server *s)
 {
-    uint64_t at = 0, key;
-    void *value;
+    struct pubsub_peer *o;
 
-    while (hmap_next(&s->channel->peers, &at, &key, &value)) {
-        struct pubsub_peer *o = value;
+    for (uint64_t at = 0; (o = hmap_next_value(&s->channel->peers, &at)) != NULL;) {
         if (!meta_server_was_removed(&s->meta, o->id) || peer_send_conn_id(s, o->id).v != 0)
             continue;
         if (o->out_of_order.len > 0) (void)deliver_out_of_order_parts(s, o, true);
         discard_peer_subscriptions(s, o);
-        hmap_remove(&s->channel->peers, key);
+        hmap_remove(&s->channel->peers, o->id.v);
         buf_free(&o->partial_message);
         buf_free(&o->out_of_order);
         mem_free(s->mem, o, sizeof *o);
@@ -300,12 +297,11 @@ void pubsub_sweep(struct server *s)
 
 static void send_subscriptions_ack(struct server *s, const struct pubsub_peer *o)
 {
-    size_t start;
-    struct buf *body = pubsub_message_begin(s, o->id, PUBSUB_MSG_ACK, &start);
+    struct buf *body = pubsub_message_begin(s, o->id, PUBSUB_MSG_ACK);
 
     if (body == NULL) return;
     buf_put_u64(body, o->received_change);
-    peer_message_end(s, o->id, start);
+    peer_message_end(s, o->id);
 }
 
 static bool apply_subscriber_count(struct channel_table *r, struct cursor *in)
@@ -381,8 +377,7 @@ void pubsub_publish_to_peer(struct server *s, struct pubsub_peer *o, unsigned ki
         const size_t len = left < PART_BYTES ? left : PART_BYTES;
         const uint8_t first = at == 0 ? PART_FIRST : 0;
         const uint8_t last = len == left ? PART_LAST : 0;
-        size_t start;
-        struct buf *body = pubsub_message_begin(s, o->id, PUBSUB_MSG_PUBLISH, &start);
+        struct buf *body = pubsub_message_begin(s, o->id, PUBSUB_MSG_PUBLISH);
         /* This part of the published message cannot be sent, so give up. The receiver
          * will discard the earlier parts. */
         if (body == NULL) return;
@@ -390,7 +385,7 @@ void pubsub_publish_to_peer(struct server *s, struct pubsub_peer *o, unsigned ki
         buf_put_u8(body, (uint8_t)(kind | first | last));
         if (first != 0) buf_put_blob(body, name);
         buf_put(body, message.at + at, len);
-        peer_message_end(s, o->id, start);
+        peer_message_end(s, o->id);
         at += len;
     } while (at < message.len);
 }

@@ -272,7 +272,7 @@ struct pubsub_peer *pubsub_get_peer(struct server *s, struct server_id id);
  * NULL if the message cannot be sent. The caller finishes the message with
  * peer_message_end(). */
 struct buf *pubsub_message_begin(struct server *s, struct server_id to,
-                                 enum pubsub_message_kind kind, size_t *start);
+                                 enum pubsub_message_kind kind);
 /* Recomputes which notifications this server requests, from the settings and the
  * clients. */
 void pubsub_update_interests(struct server *s);

@@ -40,15 +40,14 @@ void pubsub_sync_begin(struct server *s)
 static bool poll_sync_reply(struct server *s, struct pubsub_peer *o)
 {
     const uint64_t round = s->channel->sync_round;
-    size_t start;
 
     if (o->sync.replied_round == round) return true;
     if (o->sync.requested_round == round && s->now.ns < o->sync.repeat_at.ns) return false;
-    struct buf *body = pubsub_message_begin(s, o->id, PUBSUB_MSG_SYNC, &start);
+    struct buf *body = pubsub_message_begin(s, o->id, PUBSUB_MSG_SYNC);
     if (body == NULL) return false;
     buf_put_u64(body, round);
     buf_put_u8(body, o->received_change == 0);
-    peer_message_end(s, o->id, start);
+    peer_message_end(s, o->id);
     o->sync.requested_round = round;
     o->sync.repeat_at.ns = s->now.ns + server_timeout_ns(s, REPEAT_MS, 2);
     return false;
@@ -70,7 +69,6 @@ bool pubsub_sync_on_request(struct server *s, struct pubsub_peer *o, struct curs
 {
     uint64_t round;
     uint8_t has_none;
-    size_t start;
 
     if (!get_u64(in, &round) || !get_u8(in, &has_none)) return false;
     /* Do not reply until the sender is in this server's metadata, because SUBSCRIBE here does not
@@ -81,12 +79,12 @@ bool pubsub_sync_on_request(struct server *s, struct pubsub_peer *o, struct curs
     if (has_none != 0 && o->acked_change == 0) o->sent_change = 0;
     o->is_ack_late = false;
     s->channel->has_unsent |= s->channel->last_change > 0;
-    struct buf *body = pubsub_message_begin(s, o->id, PUBSUB_MSG_SYNCED, &start);
+    struct buf *body = pubsub_message_begin(s, o->id, PUBSUB_MSG_SYNCED);
     if (body == NULL) return true;
     buf_put_u64(body, round);
     buf_put_u64(body, s->channel->last_change);
     buf_put_u32(body, s->meta.cluster.next_server_id);
-    peer_message_end(s, o->id, start);
+    peer_message_end(s, o->id);
     return true;
 }
 

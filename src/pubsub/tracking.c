@@ -22,7 +22,7 @@ struct key_reader {
 };
 
 struct tracked_key {
-    struct tracked_key *older, *newer;
+    struct dlist_link link; /* In tracking.by_age. */
     struct key_reader *readers;
     uint32_t n, cap;
     size_t len;
@@ -129,12 +129,11 @@ static bool resend_invalidations(struct server *s, struct tracker *t)
 static void resend_all_invalidations(struct server *s)
 {
     struct hmap *repeating = &s->channel->tracking.resending, due = *repeating;
-    uint64_t at = 0, id;
-    void *t;
+    struct tracker *t;
 
     *repeating = hmap_new(s->mem);
-    while (hmap_next(&due, &at, &id, &t))
-        if (!resend_invalidations(s, t)) hmap_put(repeating, id, t);
+    for (uint64_t at = 0; (t = hmap_next_value(&due, &at)) != NULL;)
+        if (!resend_invalidations(s, t)) hmap_put(repeating, t->id, t);
     hmap_free(&due);
 }
 
@@ -157,9 +156,7 @@ static struct tracked_key *tracked_key_new(struct server *s, struct bytes key)
 
     k->len = key.len;
     if (key.len > 0) memcpy(k->key, key.at, key.len);
-    k->older = tracking->newest;
-    *(k->older != NULL ? &k->older->newer : &tracking->oldest) = k;
-    tracking->newest = k;
+    dlist_append(&tracking->by_age, &k->link);
     tracking->bytes += sizeof *k + k->len;
     hmap_put(&tracking->table, hash_tracked_key(s, key), k);
     return k;
@@ -169,8 +166,7 @@ static void tracked_key_free(struct server *s, struct tracked_key *k)
 {
     struct tracking *tracking = &s->channel->tracking;
 
-    *(k->older != NULL ? &k->older->newer : &tracking->oldest) = k->newer;
-    *(k->newer != NULL ? &k->newer->older : &tracking->newest) = k->older;
+    dlist_remove(&tracking->by_age, &k->link);
     tracking->bytes -= sizeof *k + k->len + k->cap * sizeof *k->readers;
     hmap_remove(&tracking->table, hash_tracked_key(s, tracked_key_name(k)));
     if (tracking->table.count == 0) hmap_free(&tracking->table);
@@ -293,10 +289,11 @@ void tracking_end_iteration(struct server *s)
     struct tracking *tracking = &s->channel->tracking;
 
     changed_keys_flush(s);
-    for (uint32_t n = 0; tracking->oldest != NULL; n++) {
+    for (uint32_t n = 0; tracking->by_age.first != NULL; n++) {
         const bool unwanted = tracking->trackers.count == 0 || !mem_has_space(s->mem, 0);
         if (!is_table_too_large(s) && (!unwanted || n >= EVICTIONS_PER_ITERATION)) break;
-        invalidate_and_untrack(s, tracking->oldest, 0);
+        invalidate_and_untrack(s, CONTAINER_OF(tracking->by_age.first, struct tracked_key, link),
+                               0);
     }
     if (tracking->resending.count > 0) resend_all_invalidations(s);
 }
@@ -368,8 +365,8 @@ void tracking_free(struct server *s)
     struct tracking *tracking = &s->channel->tracking;
 
     check(tracking->trackers.count == 0);
-    while (tracking->oldest != NULL)
-        tracked_key_free(s, tracking->oldest);
+    while (tracking->by_age.first != NULL)
+        tracked_key_free(s, CONTAINER_OF(tracking->by_age.first, struct tracked_key, link));
     hmap_free(&tracking->trackers);
     hmap_free(&tracking->resending);
 }

@@ -80,7 +80,7 @@ struct tracking {
     /* Maps the hash of a key to its struct tracked_key, which lists the clients that may have
      * cached the key. */
     struct hmap table;
-    struct tracked_key *oldest, *newest;
+    struct dlist by_age;
     uint64_t bytes;
     /* The version of the cluster metadata that this module last saw. A new version
      * invalidates all client caches, because key changes may have been missed (TR3 at the

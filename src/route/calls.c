@@ -2,8 +2,6 @@
 /* Counts and times the commands of clients. calls.h explains how a call is measured. */
 #include "route/route.h"
 
-#include <stdio.h>
-
 enum {
     POOLED_CALLS_MAX = 4096,
     /* When a struct pending_call is kept for reuse, each of its buffers is freed if it is
@@ -396,6 +394,13 @@ void calls_restart_timer(const struct server *s, struct pending_reply *a)
     if (a->call_timings != NULL) call_runs_of(a->call_timings)->started_at = s->now;
 }
 
+static void pending_call_free(struct server *s, struct pending_call *w)
+{
+    buf_free(&w->runs);
+    buf_free(&w->slowlog_args);
+    mem_free(s->mem, w, sizeof *w);
+}
+
 void calls_discard_timings(struct server *s, struct pending_reply *a)
 {
     struct command_stats *calls = &s->route->calls;
@@ -407,9 +412,7 @@ void calls_discard_timings(struct server *s, struct pending_reply *a)
     if (w->slowlog_args.cap > POOLED_BUFFER_BYTES_MAX) buf_free(&w->slowlog_args);
     if (w->runs.cap > POOLED_BUFFER_BYTES_MAX) buf_free(&w->runs);
     if (calls->n_pooled_calls == POOLED_CALLS_MAX) {
-        buf_free(&w->runs);
-        buf_free(&w->slowlog_args);
-        mem_free(s->mem, w, sizeof *w);
+        pending_call_free(s, w);
         return;
     }
     w->next = calls->pending_call_pool;
@@ -496,11 +499,8 @@ void calls_free(struct server *s)
     while (calls->pending_call_pool != NULL) {
         struct pending_call *w = calls->pending_call_pool;
         calls->pending_call_pool = w->next;
-        buf_free(&w->runs);
-        buf_free(&w->slowlog_args);
-        mem_free(s->mem, w, sizeof *w);
+        pending_call_free(s, w);
     }
-    calls->n_pooled_calls = 0;
 }
 
 void calls_sample_rates(struct server *s)

@@ -2,6 +2,7 @@
 /* Counts the memory of client buffers. See client_memory.h. */
 #include "route/client_memory.h"
 
+#include "base/minmax.h"
 #include "base/mutation.h"
 #include "route/route.h"
 
@@ -35,10 +36,9 @@ static uint64_t usage_with_extra_output(const struct client_memory *m, uint64_t 
 {
     const uint64_t output = m->total_bytes - m->input_bytes + extra_bytes;
     const uint64_t largest = m->largest_client != NULL ? client_output_bytes(m->largest_client) : 0;
-    const uint64_t exempt = client_bytes > largest ? client_bytes : largest;
+    const uint64_t exempt = max_u64(client_bytes, largest);
 
-    return (output > exempt ? output - exempt : 0) +
-           (m->input_bytes < m->limit_bytes / 4 ? m->input_bytes : m->limit_bytes / 4);
+    return (output > exempt ? output - exempt : 0) + min_u64(m->input_bytes, m->limit_bytes / 4);
 }
 
 uint64_t client_memory_usage(const struct client_memory *m)

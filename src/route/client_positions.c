@@ -52,18 +52,7 @@ static bool replaces_last_write(const struct shard_position *a, const struct sha
  * connection only if the replica has all data that the connection has seen. */
 static bool has_positions_per_replica(const struct client_ctx *c, struct group_id group)
 {
-    const struct meta *m = &c->server->meta;
-    const struct meta_shard *shard = meta_shard(m, group);
-
-    return shard != NULL && !meta_shard_has_capability(m, shard, CAPABILITY_SHARED_POSITIONS);
-}
-
-static bool is_paxos_shard(const struct client_ctx *c, struct group_id group)
-{
-    const struct meta *m = &c->server->meta;
-    const struct meta_shard *shard = meta_shard(m, group);
-
-    return shard != NULL && meta_shard_has_capability(m, shard, CAPABILITY_QUORUM_WRITES);
+    return group_lacks_capability(c->server, group, CAPABILITY_SHARED_POSITIONS);
 }
 
 /* Clears c->last_uncertain_command if the write that is being acknowledged was sent after the
@@ -88,7 +77,8 @@ void client_record_position(struct client_ctx *c, struct group_id group,
     }
     struct client_position *p = client_ensure_position(c, group);
     const bool is_other_term = seen->term.v != p->seen.term.v;
-    if (UNLIKELY(is_other_term) && is_paxos_shard(c, group)) {
+    if (UNLIKELY(is_other_term) &&
+        group_has_capability(c->server, group, CAPABILITY_QUORUM_WRITES)) {
         /* In MODE paxos only writes have a log position, and positions in different hash
          * slots cannot be compared. So store the position of the most recently
          * acknowledged write. */

@@ -72,7 +72,6 @@ void pending_reply_pool_free(struct server *s)
         buf_free(&a->bytes);
         mem_free(s->mem, a, sizeof *a);
     }
-    s->route->n_pooled_replies = 0;
 }
 
 static bool replies_are_muted(const struct client_ctx *c)
@@ -198,9 +197,8 @@ static bool is_outage_error(const struct pending_reply *a)
 {
     const struct bytes reply = buf_bytes(&a->bytes);
 
-    return error_matches_reply(ERROR_UNCERTAIN, reply) ||
-           error_matches_reply(ERROR_UNCERTAIN_LATE, reply) ||
-           error_matches_reply(ERROR_NOLEADER, reply) || error_matches_reply(ERROR_NOQUORUM, reply);
+    return result_is_uncertain(ERROR_NONE, reply) || error_matches_reply(ERROR_NOLEADER, reply) ||
+           error_matches_reply(ERROR_NOQUORUM, reply);
 }
 
 void pending_reply_mark_ready(struct server *s, struct pending_reply *a)
@@ -392,11 +390,6 @@ static void fail_unmet_condition(struct server *s, struct pending_reply *a,
     pending_reply_fail(s, a, a->condition.wrote ? write_error : read_error);
 }
 
-static void fail_lost_condition(struct server *s, struct pending_reply *a)
-{
-    fail_unmet_condition(s, a, ERROR_UNCERTAIN, ERROR_NOLEADER);
-}
-
 /* Records the log position that the reply reflects as seen by the client. Session
  * guarantees and WAIT use that position. */
 static void record_seen_position(struct pending_reply *a, const struct group_state *gs,
@@ -419,7 +412,7 @@ static void begin_condition_wait(struct server *s, struct pending_reply *a, stru
         return;
     }
     if (state == CONDITION_LOST) {
-        fail_lost_condition(s, a);
+        fail_unmet_condition(s, a, ERROR_UNCERTAIN, ERROR_NOLEADER);
         return;
     }
     on_reply_filled(s, a);
@@ -539,7 +532,7 @@ void pending_replies_check_conditions(struct server *s, struct group_state *gs)
         }
         struct pending_reply *a = unlink_awaiting_reply(gs, at);
         if (state == CONDITION_LOST) {
-            fail_lost_condition(s, a);
+            fail_unmet_condition(s, a, ERROR_UNCERTAIN, ERROR_NOLEADER);
             continue;
         }
         if (state == CONDITION_DISCARDED) {

@@ -345,6 +345,14 @@ static inline uint64_t pending_reply_len(const struct pending_reply *a)
     return a->bytes.len + a->external.len;
 }
 
+/* Returns whether a write may or may not have been applied. The result is `error`, or `reply` if
+ * `error` is ERROR_NONE. */
+static inline bool result_is_uncertain(enum error_code error, struct bytes reply)
+{
+    if (error != ERROR_NONE) return error == ERROR_UNCERTAIN || error == ERROR_UNCERTAIN_LATE;
+    return error_matches_reply(ERROR_UNCERTAIN, reply) ||
+           error_matches_reply(ERROR_UNCERTAIN_LATE, reply);
+}
 /* Appends the entire reply to `out`, including the part that is sent by reference. */
 void pending_reply_copy(const struct pending_reply *a, struct buf *out);
 /* Frees the unused capacity of the reply's buffer, if there is much. */

@@ -63,21 +63,20 @@ static bool on_poll_request(struct server *s, const struct peer_message *message
 {
     struct shard_position position;
     uint8_t settled;
-    size_t start;
 
     if (!get_varint(&in, &position.index.v) || !get_varint(&in, &position.term.v) ||
         !get_u8(&in, &settled) || cursor_remaining(&in) > 0)
         return false;
     position.is_committed = settled != 0;
     const struct poll_reply report = local_poll_reply(s, message->group, &position);
-    struct buf *body = peer_message_begin(s, message->from, message->group, MESSAGE_COPIES, &start);
+    struct buf *body = peer_message_begin(s, message->from, message->group, MESSAGE_COPIES);
     if (body == NULL) return true;
     buf_put_u8(body, POLL_REPLY);
     buf_put_u64(body, id);
     buf_put_u8(body, report.flags);
     buf_put_varint(body, report.end.v);
     buf_put_varint(body, report.synced.v);
-    peer_message_end(s, message->from, start);
+    peer_message_end(s, message->from);
     return true;
 }
 
@@ -128,8 +127,7 @@ bool replica_poll_on_message(struct server *s, const struct peer_message *messag
 static void send_poll_request(struct server *s, const struct replica_poll *poll,
                               struct server_id to)
 {
-    size_t start;
-    struct buf *body = peer_message_begin(s, to, poll->group, MESSAGE_COPIES, &start);
+    struct buf *body = peer_message_begin(s, to, poll->group, MESSAGE_COPIES);
 
     if (body == NULL) return;
     buf_put_u8(body, POLL_REQUEST);
@@ -137,7 +135,7 @@ static void send_poll_request(struct server *s, const struct replica_poll *poll,
     buf_put_varint(body, poll->position.index.v);
     buf_put_varint(body, poll->position.term.v);
     buf_put_u8(body, poll->position.is_committed);
-    peer_message_end(s, to, start);
+    peer_message_end(s, to);
 }
 
 /* Updates the poll's list of replicas from the cluster metadata, because replicas may

@@ -191,6 +191,23 @@ struct route {
     void (*publish)(struct server *s, struct bytes messages);
 };
 
+/* These return whether the shard's mode has or lacks a capability. Both return false for a shard
+ * that is not in the cluster metadata. */
+static inline bool group_has_capability(const struct server *s, struct group_id group,
+                                        enum capability capability)
+{
+    const struct meta_shard *shard = meta_shard(&s->meta, group);
+
+    return shard != NULL && meta_shard_has_capability(&s->meta, shard, capability);
+}
+static inline bool group_lacks_capability(const struct server *s, struct group_id group,
+                                          enum capability capability)
+{
+    const struct meta_shard *shard = meta_shard(&s->meta, group);
+
+    return shard != NULL && !meta_shard_has_capability(&s->meta, shard, capability);
+}
+
 /* Returns the current command if it is large and has the arguments `args`. Otherwise returns NULL. */
 static inline struct large_command *route_find_large_command(const struct server *s,
                                                              const struct bytes *args)

@@ -5,6 +5,7 @@
 
 #include <stdio.h>
 
+#include "base/minmax.h"
 #include "base/text.h"
 #include "context/redact.h"
 #include "data/category.h"
@@ -190,17 +191,13 @@ void slowlog_get_command(struct server *s, const struct client_ctx *c, const str
 {
     int64_t count_max = SLOWLOG_GET_DEFAULT_COUNT;
 
-    if (n_args > 3) {
+    if (n_args > 3)
         reply_error(r, error_by_code(ERROR_SYNTAX)->text);
-        return;
-    }
-    if (n_args == 3 && (!parse_i64(args[2], &count_max) || count_max < -1)) {
+    else if (n_args == 3 && (!parse_i64(args[2], &count_max) || count_max < -1))
         reply_error(r, "ERR count should be greater than or equal to -1");
-        return;
-    }
-    reply_newest_entries(&s->route->calls, c,
-                         count_max < 0 || count_max > UINT32_MAX ? UINT32_MAX : (uint32_t)count_max,
-                         r);
+    else
+        reply_newest_entries(&s->route->calls, c,
+                             (uint32_t)min_u64((uint64_t)count_max, UINT32_MAX), r);
 }
 
 void slowlog_len_command(struct server *s, const struct client_ctx *c, struct reply *r)

@@ -13,7 +13,6 @@ void access_reports_send(struct server *s, struct group_state *gs, bool is_sweep
 {
     const struct bytes report = gs->shard != NULL ? shard_access_report(gs->shard)
                                                   : (struct bytes){NULL, 0};
-    size_t start;
 
     if (report.len == 0) return;
     if (!is_sweep && report.len < SEND_EARLY_BYTES) {
@@ -23,12 +22,11 @@ void access_reports_send(struct server *s, struct group_state *gs, bool is_sweep
     const struct server_id evictor = shard_expected_evictor(gs->shard);
     const bool may_send = s->meta.cluster.feature_level >= META_FEATURE_EVICT && evictor.v != 0 &&
                           evictor.v != s->identity.server.v;
-    struct buf *body = may_send
-                           ? peer_message_begin(s, evictor, gs->group, MESSAGE_ACCESSES, &start)
-                           : NULL;
+    struct buf *body = may_send ? peer_message_begin(s, evictor, gs->group, MESSAGE_ACCESSES)
+                                : NULL;
     if (body != NULL) {
         buf_put(body, report.at, report.len);
-        peer_message_end(s, evictor, start);
+        peer_message_end(s, evictor);
     }
     shard_access_report_clear(gs->shard);
 }

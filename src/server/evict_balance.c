@@ -105,13 +105,12 @@ static void schedule_round(struct server *s, struct evict_pool *p)
 static bool send_message(struct server *s, struct server_id to, const struct evict_message *header,
                          struct bytes rows)
 {
-    size_t start;
-    struct buf *body = peer_message_begin(s, to, (struct group_id){0}, MESSAGE_EVICT, &start);
+    struct buf *body = peer_message_begin(s, to, (struct group_id){0}, MESSAGE_EVICT);
 
     if (body == NULL) return false;
     evict_message_put_header(body, header);
     if (rows.len > 0) buf_put(body, rows.at, rows.len);
-    peer_message_end(s, to, start);
+    peer_message_end(s, to);
     return true;
 }
 

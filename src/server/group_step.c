@@ -31,20 +31,19 @@ static void send_raft_messages(struct server *s, const struct shard_out *out,
                                struct group_state *gs)
 {
     for (uint32_t i = 0; i < out->n_msgs; i++) {
-        size_t start;
-        struct buf *body = peer_message_begin(s, out->msgs[i].to, gs->group, MESSAGE_RAFT, &start);
+        struct buf *body = peer_message_begin(s, out->msgs[i].to, gs->group, MESSAGE_RAFT);
         /* No message can be sent to that server now, so drop the message. Raft tolerates
          * message loss. */
         if (body == NULL) continue;
         size_t insert_offset;
         const struct raft_entry *e = raft_msg_encode_zero_copy(body, &out->msgs[i], &insert_offset);
         if (is_urgent_raft_message(s, &out->msgs[i]))
-            peer_message_end_urgent(s, out->msgs[i].to, start);
+            peer_message_end_urgent(s, out->msgs[i].to);
         else if (e == NULL)
-            peer_message_end(s, out->msgs[i].to, start);
+            peer_message_end(s, out->msgs[i].to);
         else
             peer_message_end_with_external(
-                s, out->msgs[i].to, start,
+                s, out->msgs[i].to,
                 &(struct external_section){
                     .block = e->block,
                     .block_offset = (uint64_t)(e->payload.at - e->block->bytes.at),
@@ -62,20 +61,19 @@ static void send_leaderless_messages(struct server *s, const struct shard_out *o
 {
     for (uint32_t i = 0; i < out->n_leaderless_msgs; i++) {
         const struct causal_msg *m = &out->leaderless_msgs[i];
-        size_t start;
         if (shard_has_capability(gs->shard, CAPABILITY_DROPPABLE_MESSAGES) &&
             throttle_is_peer_not_reading(s, m->to))
             continue;
-        struct buf *body = peer_message_begin(s, m->to, gs->group, MESSAGE_CAUSAL, &start);
+        struct buf *body = peer_message_begin(s, m->to, gs->group, MESSAGE_CAUSAL);
         if (body == NULL) continue;
         buf_put(body, m->body.at, m->body.len);
         if (m->external.block == NULL) {
-            peer_message_end(s, m->to, start);
+            peer_message_end(s, m->to);
             continue;
         }
         struct external_section rest = m->external;
         rest.insert_offset = body->len;
-        peer_message_end_with_external(s, m->to, start, &rest);
+        peer_message_end_with_external(s, m->to, &rest);
     }
 }
 

@@ -38,15 +38,12 @@ static void encode_watches(struct buf *out, const struct txn_coordinator *x, uin
      * read (FORWARD_TXN_READ) returned it. */
     if (x->round->kind == FORWARD_EXEC) {
         struct cursor keys = cursor_of(buf_bytes(&part->keys));
-        struct forward f = {.n_watches = part->n_keys, .watches = keys};
+        struct forward_watch w;
         struct cursor changes = cursor_of(buf_bytes(&x->round->participants[i].reply));
         changes.at += TXN_READ_HEADER_BYTES;
-        for (uint32_t k = 0; k < part->n_keys; k++) {
-            struct forward_watch w;
-            forward_next_watch(&f, &w);
-            const bool there = get_u64(&changes, &w.last_change.v);
+        while (forward_get_watch(&keys, &w)) {
             /* on_first_read_done() has checked that the reply has a log index for every key. */
-            check(there);
+            check(get_u64(&changes, &w.last_change.v));
             forward_put_watch(out, &w);
             coroutine_charge(out->mem, 2);
         }

@@ -9,7 +9,7 @@
 enum { LOCK_FREE_READS_MAX = 2 };
 
 struct txn_coordinator {
-    /* Must be the first member, because coordinator_of_task() casts a pointer to it. */
+    /* Must be the first member, because the task's functions cast a pointer to it. */
     struct task task;
     struct txn_plan *plan;
     struct txn_round *round; /* The current attempt; NULL between attempts. */

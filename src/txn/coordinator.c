@@ -5,8 +5,6 @@
 
 #include "base/hash.h"
 #include "base/mutation.h"
-#include "route/outage.h"
-#include "route/request/request_wait.h"
 #include "route/request/source_positions.h"
 #include "route/request/task_compute.h"
 #include "shard/keyspace_error.h"
@@ -15,11 +13,6 @@
 #include "txn/move.h"
 
 enum { BACKOFF_MIN_MS = 1, BACKOFF_DOUBLINGS_MAX = 6, LEADER_CHANGES_MAX = 8 };
-
-static struct txn_coordinator *coordinator_of_task(struct task *t)
-{
-    return (struct txn_coordinator *)(void *)t;
-}
 
 /* ---- evaluating the votes ---- */
 
@@ -67,11 +60,10 @@ const char *txn_error_text(const struct txn_plan *p, enum error_code o, char out
  * task_fail(). */
 static bool fail_with_plan_error(struct txn_coordinator *x, enum error_code o)
 {
-    struct reply reply = {&x->task.reply->bytes, x->task.resp};
     char text[ERROR_FORMAT_MAX];
 
     if (o != ERROR_TXN_MODE) return task_fail(&x->task, o);
-    reply_error(&reply, txn_error_text(x->plan, o, text));
+    reply_error(TASK_REPLY(&x->task), txn_error_text(x->plan, o, text));
     return true;
 }
 
@@ -531,7 +523,7 @@ static bool start_attempt(struct server *s, struct txn_coordinator *x)
 
 static bool transaction_step(struct server *s, struct task *t)
 {
-    struct txn_coordinator *x = coordinator_of_task(t);
+    struct txn_coordinator *x = (struct txn_coordinator *)(void *)t;
     const struct txn_participant *refuser = NULL;
 
     if (x->round == NULL && start_attempt(s, x)) return true;
@@ -560,7 +552,7 @@ static bool transaction_step(struct server *s, struct task *t)
 
 static void transaction_end(struct server *s, struct task *t)
 {
-    struct txn_coordinator *x = coordinator_of_task(t);
+    struct txn_coordinator *x = (struct txn_coordinator *)(void *)t;
 
     attempt_end(s, x, TXN_IN_DOUBT);
     if (x->contended_group != NULL) x->contended_group->route->n_blocked_txns--;
@@ -611,8 +603,7 @@ void txn_coordinate_rerouted(struct server *s, struct request *r)
     p->first_database = r->database;
     p->imports = f.is_import;
     p->no_touch = f.no_touch;
-    p->request_id.len = 0;
-    buf_put(&p->request_id, f.dedup_id.at, f.dedup_id.len);
+    buf_set(&p->request_id, f.dedup_id);
     p->n_commands = f.n_commands;
     buf_put(&p->commands, f.commands.at, cursor_remaining(&f.commands));
     /* The task's first step builds the plan and reports any planning error. */

@@ -21,7 +21,6 @@
 #include "base/minmax.h"
 #include "base/mutation.h"
 #include "replication/raft/raft.h"
-#include "route/request/request_wait.h"
 #include "route/route.h"
 #include "shard/txn/reservation.h"
 #include "txn/coordinator.h"
@@ -117,9 +116,8 @@ static void decide_locally(struct server *s, struct group_state *gs, const struc
     const struct txn_id id = o->txn.id; /* The decision frees `o`. */
     struct shard_reply_condition condition;
 
-    if (shard_txn_resolve(gs->shard, &id, end, o->latest_ms, 0, &condition) != SHARD_ACCEPTED)
-        return;
-    group_state_mark_dirty(s, gs);
+    if (shard_txn_resolve(gs->shard, &id, end, o->latest_ms, 0, &condition) == SHARD_ACCEPTED)
+        group_state_mark_dirty(s, gs);
 }
 
 static void on_participant_state(struct server *s, struct group_state *gs, const struct txn_id *id,

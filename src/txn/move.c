@@ -122,7 +122,7 @@ void move_plan_restore(struct txn_plan *p, struct bytes key, struct bytes value,
     if (!reply_read_int(expiry_reply, &ms) || ms < 0) ms = 0;
     update_first_expiry(p, ms);
     scan_field_expiries(p, value);
-    const struct bytes expiry_text = {(const uint8_t *)text, format_i64(text, ms)};
+    const struct bytes expiry_text = format_i64_as_bytes(text, ms);
     txn_plan_add_required(p, PLAN_ARGS(BYTES_OF("RESTORE"), key, expiry_text, value,
                                        BYTES_OF("REPLACE"), BYTES_OF("ABSTTL")));
 }

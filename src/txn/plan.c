@@ -267,22 +267,16 @@ static void record_join_method(struct txn_plan *p, enum join_method how, uint32_
     buf_put_u32(&p->joins, n);
 }
 
-/* Returns the plan's entry for the shard that executes a single-shard command. A command
- * without keys goes to the plan's first shard. */
-static struct plan_part *part_for_command(struct txn_plan *p, const struct command *c,
-                                          const struct bytes *args, uint32_t n_args)
-{
-    const uint32_t at = command_next_key(c, 0, args, n_args);
-
-    if (at == 0 && p->n_parts > 0) return &p->parts[0];
-    return get_or_add_part(p, at == 0 ? BYTES_OF("") : args[at]);
-}
-
+/* Adds a single-shard command to the part for its shard, and returns that part. A command without
+ * keys goes to the plan's first shard. */
 static struct plan_part *route_and_add_command(struct txn_plan *p, const struct bytes *args,
                                                uint32_t n_args)
 {
     const struct command *container, *c = command_find(args, n_args, &container);
-    struct plan_part *part = part_for_command(p, c, args, n_args);
+    const uint32_t at = command_next_key(c, 0, args, n_args);
+    struct plan_part *part = at == 0 && p->n_parts > 0
+                                 ? &p->parts[0]
+                                 : get_or_add_part(p, at == 0 ? BYTES_OF("") : args[at]);
 
     add_command_to_part(p, part, c, args, n_args);
     return part;
@@ -363,12 +357,9 @@ struct bytes txn_plan_add_dump(struct txn_plan *p, struct bytes key, uint64_t el
                                bool needs_reply)
 {
     char bytes_text[I64_TEXT_MAX], elements_text[I64_TEXT_MAX];
-    const struct bytes args[] = {
-        BYTES_OF("TXDUMP"),
-        key,
-        {(const uint8_t *)bytes_text, format_i64(bytes_text, (int64_t)p->limits->bytes_max)},
-        {(const uint8_t *)elements_text, format_i64(elements_text, (int64_t)elements_max)},
-    };
+    const struct bytes args[] = {BYTES_OF("TXDUMP"), key,
+                                 format_i64_as_bytes(bytes_text, (int64_t)p->limits->bytes_max),
+                                 format_i64_as_bytes(elements_text, (int64_t)elements_max)};
 
     if (needs_reply) return txn_plan_add_read(p, "", args, 4);
     txn_plan_add_command(p, args, 4);
@@ -468,11 +459,11 @@ static void split_by_key(struct txn_plan *p, const struct command *c, const stru
 /* Returns whether any of the client's commands writes or publishes. */
 static bool has_command_with_effect(struct txn_plan *p)
 {
-    struct forward f = {.commands = cursor_of(buf_bytes(&p->commands))};
+    struct cursor commands = cursor_of(buf_bytes(&p->commands));
     struct buf scratch = buf_new(p->server->mem);
 
     for (uint32_t i = 0; !p->knows_effects && !p->has_effect && i < p->n_commands; i++)
-        p->has_effect = command_has_effect(command_decode_next(&f.commands, &scratch).command);
+        p->has_effect = command_has_effect(command_decode_next(&commands, &scratch).command);
     p->knows_effects = true;
     buf_free(&scratch);
     return p->has_effect;
@@ -481,16 +472,11 @@ static bool has_command_with_effect(struct txn_plan *p)
 /* Returns ERROR_NONE if one shard serves the command, and ERROR_CROSSSLOT if several do. */
 static enum error_code check_one_shard(struct txn_plan *p, const struct parsed_command *call)
 {
-    struct group_state *gs;
-    const struct meta_keyspace *keyspace;
-    enum error_code error = ERROR_NONE;
     uint32_t group = 0;
 
     if (call->n_args <= SHORT_COMMAND_ARGS)
-        return request_find_shard(p->server, p->database, call->command, call->args, call->n_args,
-                                  &gs, &keyspace, &error)
-                   ? ERROR_NONE
-                   : error;
+        return request_find_shard(p->server, p->database, call->command, call->args, call->n_args)
+            .error;
     for (uint32_t at = 0; (at = command_next_key(call->command, at, call->args, call->n_args));) {
         coroutine_charge(p->server->mem, WORK_ITEM);
         const struct meta_shard *shard = meta_shard_for_key(&p->server->meta, p->database,
@@ -609,8 +595,8 @@ enum error_code txn_plan_finish(struct txn_plan *p, const struct client_ctx *c)
 
 void txn_plan_divide(struct txn_plan *p)
 {
-    struct forward f = {.watches = cursor_of(buf_bytes(&p->watches)),
-                        .commands = cursor_of(buf_bytes(&p->commands))};
+    struct cursor watches = cursor_of(buf_bytes(&p->watches));
+    struct cursor commands = cursor_of(buf_bytes(&p->commands));
     struct buf scratch = buf_new(p->server->mem);
 
     p->learned = p->expected;
@@ -620,14 +606,14 @@ void txn_plan_divide(struct txn_plan *p)
     p->meta_version = p->server->meta.version;
     for (uint32_t i = 0; p->failure == ERROR_NONE && i < p->n_watches; i++) {
         struct forward_watch w;
-        forward_next_watch(&f, &w);
+        check(forward_get_watch(&watches, &w));
         p->database = p->watch_databases.at[i];
         p->failure = txn_plan_add_watch(p, &w);
     }
     p->database = p->first_database;
     for (p->command_index = 0; p->failure == ERROR_NONE && p->command_index < p->n_commands;
          p->command_index++) {
-        const struct parsed_command call = command_decode_next(&f.commands, &scratch);
+        const struct parsed_command call = command_decode_next(&commands, &scratch);
         plan_command(p, &call);
     }
     buf_free(&scratch);
@@ -737,7 +723,7 @@ bool txn_plan_join_replies(const struct txn_plan *p, const struct bytes *replies
 {
     struct cursor *parts = mem_alloc(p->server->mem, p->n_parts * sizeof *parts);
     struct cursor joins = cursor_of(buf_bytes(&p->joins));
-    struct forward f = {.commands = cursor_of(buf_bytes(&p->commands))};
+    struct cursor commands = cursor_of(buf_bytes(&p->commands));
     struct buf scratch = buf_new(p->server->mem);
     struct reply reply = {out, p->resp};
     bool ok = true;
@@ -746,7 +732,7 @@ bool txn_plan_join_replies(const struct txn_plan *p, const struct bytes *replies
         parts[i] = cursor_of(replies[i]);
     if (p->is_exec) reply_array(&reply, p->n_commands);
     for (uint32_t i = 0; ok && i < p->n_commands; i++) {
-        const struct parsed_command call = command_decode_next(&f.commands, &scratch);
+        const struct parsed_command call = command_decode_next(&commands, &scratch);
         ok = join_command_replies(p, &call, &joins, parts, &reply);
     }
     buf_free(&scratch);

@@ -4,6 +4,7 @@
 
 #include <stdlib.h>
 
+#include "base/sort.h"
 #include "route/request/request_wait.h"
 #include "route/request/task_compute.h"
 #include "route/route.h"
@@ -16,9 +17,9 @@ enum {
     READS_MIN = 4,
 };
 
-struct reserve_target { /* One shard in which keys are reserved. */
+struct reserve_target {    /* One shard in which keys are reserved. */
+    struct group_id group; /* Must be first, for sort_compare_u32(). */
     struct reserver *reserver;
-    struct group_id group;
     /* The sixth argument of the request: the reservation's number and the claims. */
     struct buf argument;
     uint64_t reservation_number; /* The reservation that the shard may hold, or 0. */
@@ -65,7 +66,7 @@ struct reserver *reserver_new(struct server *s, struct task *task, struct txn_pl
     if (n > 0) qsort(claims, n, sizeof *claims, compare_claims_by_group);
     for (size_t i = 0; i < n; i++) {
         if (i == 0 || claims[i].group.v != claims[i - 1].group.v) {
-            struct reserve_target t = {r, claims[i].group, buf_new(s->mem),
+            struct reserve_target t = {claims[i].group, r, buf_new(s->mem),
                                        .reply = buf_new(s->mem)};
             buf_put_u64(&t.argument, 0);
             buf_put(&r->targets, &t, sizeof t);
@@ -80,18 +81,8 @@ struct reserver *reserver_new(struct server *s, struct task *task, struct txn_pl
 
 static struct reserve_target *find_target(const struct reserver *r, struct group_id group)
 {
-    uint32_t from = 0, to = r->n;
-
-    while (from < to) {
-        const uint32_t middle = from + (to - from) / 2;
-        struct reserve_target *t = target_at(r, middle);
-        if (t->group.v == group.v) return t;
-        if (t->group.v < group.v)
-            from = middle + 1;
-        else
-            to = middle;
-    }
-    return NULL;
+    if (r->n == 0) return NULL;
+    return bsearch(&group, r->targets.at, r->n, sizeof(struct reserve_target), sort_compare_u32);
 }
 
 uint64_t reserver_reservation_number(const struct reserver *r, struct group_id group)

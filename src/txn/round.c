@@ -6,11 +6,6 @@
 #include "route/request/request_wait.h"
 #include "route/request/task_compute.h"
 
-static size_t round_size(const struct txn_round *c)
-{
-    return sizeof *c + c->n * sizeof *c->participants;
-}
-
 struct txn_round *round_new(struct server *s, const struct txn_plan *plan, enum forward_kind kind)
 {
     struct txn_round *c = mem_alloc_zeroed(s->mem,
@@ -31,7 +26,7 @@ void round_free(struct server *s, struct txn_round *c)
 {
     for (uint32_t i = 0; i < c->n; i++)
         buf_free(&c->participants[i].reply);
-    mem_free(s->mem, c, round_size(c));
+    mem_free(s->mem, c, sizeof *c + c->n * sizeof *c->participants);
 }
 
 bool participant_voted_yes(const struct txn_participant *c)
@@ -45,16 +40,6 @@ bool participant_saw_duplicate(const struct txn_participant *c)
     return c->outcome == ERROR_NONE && c->reply.len > 0 && c->reply.at[0] == TXN_VOTE_DUPLICATE;
 }
 
-static bool is_vote_uncertain(const struct txn_participant *c)
-{
-    const struct bytes reply = buf_bytes(&c->reply);
-
-    if (c->outcome != ERROR_NONE)
-        return c->outcome == ERROR_UNCERTAIN || c->outcome == ERROR_UNCERTAIN_LATE;
-    return error_matches_reply(ERROR_UNCERTAIN, reply) ||
-           error_matches_reply(ERROR_UNCERTAIN_LATE, reply);
-}
-
 /* Sends the decision to one shard, for an attempt that the transaction has abandoned. A
  * shard whose vote is unknown may have prepared. It gets TXN_IN_DOUBT, which makes it ask the
  * other shards for the outcome (X2 in coordinator.h). */
@@ -66,7 +51,7 @@ static void send_decision(struct server *s, const struct txn_round *c,
     if (c->decision == TXN_COMMIT || !participant->is_sent || participant->request != NULL) return;
     if (participant_voted_yes(participant))
         txn_send_decision(s, group, &c->id, c->decision, 0);
-    else if (is_vote_uncertain(participant))
+    else if (result_is_uncertain(participant->outcome, buf_bytes(&participant->reply)))
         txn_send_decision(s, group, &c->id, TXN_IN_DOUBT, 0);
 }
 
@@ -157,7 +142,8 @@ enum round_result round_tally_votes(const struct txn_round *c,
         *refuser = &c->participants[i];
         if (!(*refuser)->is_sent || (*refuser)->request != NULL || is_successful_reply(c, *refuser))
             continue;
-        if (!is_vote_uncertain(*refuser)) return ROUND_NO;
+        if (!result_is_uncertain((*refuser)->outcome, buf_bytes(&(*refuser)->reply)))
+            return ROUND_NO;
         has_uncertain = true;
     }
     if (has_uncertain) return ROUND_UNCERTAIN;

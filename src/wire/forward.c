@@ -235,11 +235,6 @@ bool forward_decode(struct bytes in, struct forward *out)
     return true;
 }
 
-void forward_next_watch(struct forward *f, struct forward_watch *out)
-{
-    check(forward_get_watch(&f->watches, out)); /* forward_decode() has validated the input. */
-}
-
 uint32_t forward_peek_n_args(const struct forward *f)
 {
     struct cursor lookahead = f->commands;

@@ -390,7 +390,7 @@ struct forward {
      * cutover that the sender knows, or 0 (route/request/cutover.h). Since feature level 4. */
     uint64_t adoption_round;
     uint32_t n_watches, n_commands;
-    struct cursor watches;  /* The encoded watched keys; read with forward_next_watch(). */
+    struct cursor watches;  /* The encoded watched keys; read with forward_get_watch(). */
     struct cursor commands; /* The encoded commands; read with forward_next_command(). */
 };
 /* Appends the header of a forwarded request. The caller must then call
@@ -419,8 +419,6 @@ MUST_USE bool forward_decode_header(struct bytes in, struct forward *out);
 MUST_USE bool forward_get_watch(struct cursor *in, struct forward_watch *out);
 /* Reads the number of a command's arguments, which follow as blobs. */
 MUST_USE bool forward_get_n_args(struct cursor *in, uint32_t *n_args);
-/* Reads the next watched key of a decoded request. */
-void forward_next_watch(struct forward *f, struct forward_watch *out);
 /* Returns the number of arguments of the next command, without consuming the command. */
 uint32_t forward_peek_n_args(const struct forward *f);
 /* Reads the next command into `args`, which must have forward_peek_n_args() elements. */

@@ -5,12 +5,10 @@
 
 static bool get_bool(struct cursor *in, bool *out)
 {
-    struct cursor lookahead = *in;
     uint8_t v;
 
-    if (!get_u8(&lookahead, &v) || v > 1) return false;
+    if (!get_u8(in, &v) || v > 1) return false;
     *out = v;
-    *in = lookahead;
     return true;
 }
 

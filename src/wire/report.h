@@ -132,7 +132,7 @@ struct report_usage {
 };
 
 struct report_row {
-    struct group_id group;
+    struct group_id group; /* Must be first, for sort_compare_u32(). */
     /* The replica's last applied log index. In REPORT_DIGESTS, the log index at which the
      * replica's data was hashed. */
     struct log_index applied;

@@ -51,7 +51,7 @@ static void check_forward(struct bytes in, struct buf *again)
     forward_encode(again, &f);
     for (uint32_t i = 0; i < f.n_watches; i++) {
         struct forward_watch w;
-        forward_next_watch(&f, &w);
+        check(forward_get_watch(&f.watches, &w));
         forward_put_watch(again, &w);
     }
     for (uint32_t i = 0; i < f.n_commands; i++) {

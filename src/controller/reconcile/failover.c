@@ -6,7 +6,7 @@
  * of each shard, one shard at a time. The leader pauses writes, lets the new leader catch
  * up, and transfers leadership (RAFT_TRANSFER_TO). The old leader replies once the
  * successor is known, or when the transfer is abandoned, which loses no data.
- * route/request/leader_transfer.h describes the leader's side.
+ * route/request/leader_transfer.c describes the leader's side.
  *
  * After each transfer, META_COMMAND_PREFER pins the new leader, so that leader balancing
  * does not undo the transfer. If the meta shard has no majority, the pin fails and

@@ -41,13 +41,12 @@ static bool record_peer_holdings(struct server *s, struct group_state *gs, struc
 static void send_status_message(struct server *s, struct server_id to, struct group_id group,
                                 uint8_t kind, struct bytes rest)
 {
-    size_t start;
-    struct buf *body = peer_message_begin(s, to, group, MESSAGE_STATUS, &start);
+    struct buf *body = peer_message_begin(s, to, group, MESSAGE_STATUS);
 
     if (body == NULL) return;
     buf_put_u8(body, kind);
     if (rest.len > 0) buf_put(body, rest.at, rest.len);
-    peer_message_end(s, to, start);
+    peer_message_end(s, to);
 }
 
 void holdings_query_voters(struct server *s, const struct meta_shard *target)

@@ -180,13 +180,11 @@ static void record_local_state(struct server *s, struct group_state *gs,
 void integrity_send(struct server *s, struct server_id to, struct group_id group,
                     const struct integrity_message *m)
 {
-    size_t start;
-
     if (to.v == s->identity.server.v || peer_feature_level(s, to) < META_FEATURE_REPAIR) return;
-    struct buf *body = peer_message_begin(s, to, group, MESSAGE_INTEGRITY, &start);
+    struct buf *body = peer_message_begin(s, to, group, MESSAGE_INTEGRITY);
     if (body == NULL) return;
     integrity_encode(body, m);
-    peer_message_end(s, to, start);
+    peer_message_end(s, to);
 }
 
 /* A Raft group uses its own member list, because the cluster metadata itself may be corrupt. A

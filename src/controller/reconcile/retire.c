@@ -519,8 +519,7 @@ struct retire_status_message {
 static void send_retire_status(struct server *s, struct server_id to, struct group_id group,
                                const struct retire_status_message *m)
 {
-    size_t start;
-    struct buf *body = peer_message_begin(s, to, group, MESSAGE_STATUS, &start);
+    struct buf *body = peer_message_begin(s, to, group, MESSAGE_STATUS);
     if (body == NULL) return;
     buf_put_u8(body, m->kind);
     buf_put_u64(body, m->index.v);
@@ -528,7 +527,7 @@ static void send_retire_status(struct server *s, struct server_id to, struct gro
         buf_put_u64(body, m->last.v);
         buf_put_u64(body, m->last_term.v);
     }
-    peer_message_end(s, to, start);
+    peer_message_end(s, to);
 }
 
 static bool decode_retire_status(struct bytes body, struct retire_status_message *out)

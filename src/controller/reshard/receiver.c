@@ -27,16 +27,14 @@ static struct pending_batch_reply *pending_batch_replies(const struct server *s,
 
 static void send_batch_reply(struct server *s, const struct pending_batch_reply *c)
 {
-    size_t start;
-
     if (c->to.v == s->identity.server.v) {
         reshard_senders_on_reply(s, c->destination, &c->reply);
         return;
     }
-    struct buf *body = peer_message_begin(s, c->to, c->destination, MESSAGE_RESHARD, &start);
+    struct buf *body = peer_message_begin(s, c->to, c->destination, MESSAGE_RESHARD);
     if (body == NULL) return;
     reshard_message_encode_reply(body, &c->reply);
-    peer_message_end_urgent(s, c->to, start);
+    peer_message_end_urgent(s, c->to);
 }
 
 static void send_not_leader(struct server *s, struct pending_batch_reply *c,

@@ -123,7 +123,6 @@ static void choose_destination_leader(struct server *s, struct reshard_stream *s
 static void send_batch(struct server *s, struct reshard_stream *stream, struct block *batch)
 {
     const struct bytes bytes = buf_bytes(&batch->bytes);
-    size_t start;
 
     if (stream->leader.v == s->identity.server.v) {
         struct reshard_message message = {.reply.pass = stream->window.pass};
@@ -131,22 +130,21 @@ static void send_batch(struct server *s, struct reshard_stream *stream, struct b
         reshard_receive_batch(s, stream->leader, stream->destination, &message, batch);
         return;
     }
-    struct buf *body = peer_message_begin(s, stream->leader, stream->destination, MESSAGE_RESHARD,
-                                          &start);
+    struct buf *body = peer_message_begin(s, stream->leader, stream->destination, MESSAGE_RESHARD);
     if (body == NULL) {
         reshard_stream_redirect(stream, stream->leader, s->now);
         return;
     }
     reshard_message_begin_batch(body, stream->window.pass);
     if (bytes.len >= BATCH_LARGE_BYTES) {
-        peer_message_end_with_external(s, stream->leader, start,
+        peer_message_end_with_external(s, stream->leader,
                                        &(struct external_section){.block = batch,
                                                                   .len = bytes.len,
                                                                   .insert_offset = body->len});
         return;
     }
     buf_put(body, bytes.at, bytes.len);
-    peer_message_end(s, stream->leader, start);
+    peer_message_end(s, stream->leader);
 }
 
 static void send_batches(struct server *s, struct shard *source)

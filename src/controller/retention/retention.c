@@ -24,14 +24,12 @@ enum {
 void retention_send(struct server *s, struct server_id to, struct group_id group,
                     enum retention_message_kind kind, struct bytes rest)
 {
-    size_t start;
-
     if (to.v == s->identity.server.v || peer_send_conn_id(s, to).v == 0) return;
-    struct buf *body = peer_message_begin(s, to, group, MESSAGE_RETENTION, &start);
+    struct buf *body = peer_message_begin(s, to, group, MESSAGE_RETENTION);
     if (body == NULL) return;
     buf_put_u8(body, (uint8_t)kind);
     buf_put(body, rest.at, rest.len);
-    peer_message_end(s, to, start);
+    peer_message_end(s, to);
 }
 
 static bool on_retention_message(struct server *s, const struct peer_message *message)

@@ -4,6 +4,7 @@
  * server therefore delays writes only briefly. */
 
 #include "route/backpressure/throttle_peers.h"
+#include "base/minmax.h"
 #include "route/backpressure/disk_health.h"
 #include "route/route.h"
 #include "shard/replica/memory_use.h"
@@ -95,13 +96,12 @@ static void send_signal_to_all(struct server *s, uint8_t signal, enum disk_state
     if (s->meta.cluster.feature_level < META_FEATURE_THROTTLE) return;
     for (uint32_t i = 0; i < s->meta.n_servers; i++) {
         const struct server_id to = s->meta.servers[i]->id;
-        size_t start;
         struct buf *body = peer_message_begin(s, to, (struct group_id){META_GROUP},
-                                              MESSAGE_THROTTLE, &start);
+                                              MESSAGE_THROTTLE);
         if (body == NULL) continue;
         buf_put_u8(body, signal);
         if (disk != DISK_OK) buf_put_u8(body, (uint8_t)disk);
-        peer_message_end(s, to, start);
+        peer_message_end(s, to);
     }
 }
 
@@ -109,9 +109,7 @@ static void send_signal_to_all(struct server *s, uint8_t signal, enum disk_state
 
 static uint64_t unsent_bytes_max(const struct server *s)
 {
-    const uint64_t share = throttle_limit_fraction(s, UNSENT_DIVISOR);
-
-    return share > UNSENT_LIMIT_BYTES_MIN ? share : UNSENT_LIMIT_BYTES_MIN;
+    return max_u64(throttle_limit_fraction(s, UNSENT_DIVISOR), UNSENT_LIMIT_BYTES_MIN);
 }
 
 static enum raft_pause replication_pause_for_peer(void *ctx, struct server_id id)

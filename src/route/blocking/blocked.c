@@ -144,20 +144,17 @@ static bool reroute_subrequest(struct server *s, struct blocked_subrequest *sub)
 {
     struct cursor in = cursor_of(buf_bytes(&sub->command));
     struct buf scratch = buf_new(s->mem);
-    const struct meta_keyspace *keyspace;
-    struct group_state *gs;
-    enum error_code error;
 
     if (sub->routed_meta_version == s->meta.version) return true;
     const struct parsed_command call = command_decode_next(&in, &scratch);
-    const bool has_shard = request_find_shard(s, sub->parent->database, call.command, call.args,
-                                              call.n_args, &gs, &keyspace, &error);
+    const struct command_route route = request_find_shard(s, sub->parent->database, call.command,
+                                                          call.args, call.n_args);
     buf_free(&scratch);
-    if (error == ERROR_CROSSSLOT) return false;
+    if (route.error == ERROR_CROSSSLOT) return false;
     sub->routed_meta_version = s->meta.version;
-    if (has_shard && gs != sub->shard->gs) {
+    if (route.gs != NULL && route.gs != sub->shard->gs) {
         detach_subrequest_from_shard(s, sub);
-        attach_subrequest_to_shard(s, sub, gs->group);
+        attach_subrequest_to_shard(s, sub, route.gs->group);
     }
     return true;
 }
@@ -206,8 +203,7 @@ static void on_subrequest_queued(struct blocked_subrequest *sub, const struct qu
     sub->shard->needs_recheck |= p->lease_id != sub->shard->lease_id;
     if (p->result == TRY_RETRY_NOW) sub->next_try = NEXT_TRY_POP;
     if (!forward_decode(p->rest, &pinned) || pinned.n_commands != 1) return;
-    sub->command.len = 0;
-    buf_put(&sub->command, pinned.commands.at, cursor_remaining(&pinned.commands));
+    buf_set(&sub->command, (struct bytes){pinned.commands.at, cursor_remaining(&pinned.commands)});
 }
 
 /* Returns the error code if a request failed because of a cluster problem, such as a
@@ -219,17 +215,9 @@ static enum error_code cluster_error_of(const struct forward_reply *reply, enum 
                                           ERROR_CLAIMED,        ERROR_STALE,    ERROR_UNCERTAIN,
                                           ERROR_UNCERTAIN_LATE, ERROR_PREEMPTED};
 
-    if (error == ERROR_NONE && (reply->bytes.len == 0 || reply->bytes.at[0] != '-'))
-        return ERROR_NONE;
     for (size_t i = 0; i < sizeof all / sizeof *all; i++)
-        if (error == ERROR_NONE ? error_matches_reply(all[i], reply->bytes) : error == all[i])
-            return all[i];
+        if (request_result_is_error(reply, error, all[i])) return all[i];
     return ERROR_NONE;
-}
-
-static bool is_uncertain_error(enum error_code error)
-{
-    return error == ERROR_UNCERTAIN || error == ERROR_UNCERTAIN_LATE;
 }
 
 /* Returns whether a blocking command keeps waiting after its request `r` to the leader
@@ -240,7 +228,7 @@ static bool keeps_waiting_after_error(const struct server *s, const struct block
                                       const struct request *r, enum error_code problem)
 {
     if (problem == ERROR_NONE || b->client_resumed) return false;
-    if (is_uncertain_error(problem))
+    if (result_is_uncertain(problem, BYTES_OF("")))
         return r->reads_only || IS_MUTANT(s->config.mutant, waiter_pops_again);
     return b->last_tried->was_queued || b->unblock_reason != UNBLOCK_NONE ||
            problem == ERROR_PREEMPTED ||
@@ -281,7 +269,7 @@ static void on_try_result(struct server *s, struct request *r, const struct forw
             wake_subrequest(s, sub, r->writes ? NEXT_TRY_POP : NEXT_TRY_PEEK);
         return;
     }
-    if (c != NULL && is_uncertain_error(problem)) client_record_uncertain_write(c);
+    if (c != NULL && result_is_uncertain(problem, BYTES_OF(""))) client_record_uncertain_write(c);
     if (error != ERROR_NONE) {
         set_error_reply(b, error);
         return;
@@ -430,13 +418,6 @@ static struct blocked_subrequest *next_subrequest_to_try(struct blocked_command 
     return NULL;
 }
 
-static bool has_slot_owners(const struct server *s, struct group_id group)
-{
-    const struct policy *policy = policy_of_group(s, group);
-
-    return policy != NULL && policy_has_capability(policy, CAPABILITY_SLOT_OWNERS);
-}
-
 static bool split_if_cross_shard(struct server *s, struct blocked_command *b);
 
 /* Sends the blocking command's next request to a leader, or finishes the command. Returns
@@ -463,7 +444,7 @@ static bool advance_blocked_command(struct server *s, struct blocked_command *b)
      * pipelined pops share one log write. MODE paxos may still discard the pop, and the
      * command must then be able to continue waiting. */
     if (b->in_flight != NULL && b->in_flight->state == REQUEST_AWAITING_CONDITION &&
-        b->parsed.is_pop && !has_slot_owners(s, b->in_flight->group))
+        b->parsed.is_pop && !group_has_slot_owners(s, b->in_flight->group))
         resume_client(s, b);
     return true;
 }
@@ -474,13 +455,12 @@ static bool advance_blocked_command(struct server *s, struct blocked_command *b)
 static uint32_t count_subrequests(struct server *s, const struct client_ctx *c,
                                   const struct blocking_call *call, struct group_state **gs)
 {
-    const struct meta_keyspace *keyspace;
-    enum error_code error;
+    const struct command_route route = request_find_shard(s, c->database, call->command, call->args,
+                                                          call->n_args);
 
-    if (request_find_shard(s, c->database, call->command, call->args, call->n_args, gs, &keyspace,
-                           &error))
-        return 1;
-    if (error != ERROR_CROSSSLOT || !call->is_pop || c->request_id_len > 0 ||
+    *gs = route.gs;
+    if (route.error == ERROR_NONE) return 1;
+    if (route.error != ERROR_CROSSSLOT || !call->is_pop || c->request_id_len > 0 ||
         s->config.limits.cross_shard == 0)
         return 0;
     for (uint32_t i = call->first_key; i < call->first_key + call->n_keys; i++)
@@ -644,7 +624,7 @@ static void on_lease_renewed(struct server *s, struct request *r, const struct f
         return;
     /* In MODE paxos, a replica can miss a list push if the writing server fails. An older
      * release does not look for such pushes, so check every blocked command for an element. */
-    const bool checks_all = has_slot_owners(s, r->group) &&
+    const bool checks_all = group_has_slot_owners(s, r->group) &&
                             s->meta.cluster.feature_level < META_FEATURE_WAITER_RESYNC;
     if (p.lease_id == shard->lease_id && !shard->needs_recheck && !checks_all) return;
     shard->lease_id = p.lease_id;

@@ -104,10 +104,9 @@ static void mark_key_changed(struct awaited_key *key)
 
 static void mark_all_keys_changed(const struct shard_waiters *owner)
 {
-    uint64_t at = 0, hash;
-    void *key;
+    struct awaited_key *key;
 
-    while (hmap_next(&owner->keys, &at, &hash, &key))
+    for (uint64_t at = 0; (key = hmap_next_value(&owner->keys, &at)) != NULL;)
         mark_key_changed(key);
 }
 
@@ -351,19 +350,17 @@ static void handle_waiter_message(struct server *s, struct server_id from, struc
 void waiters_send_message(struct server *s, struct server_id to, struct group_id group,
                           enum waiter_message_type type, uint64_t ticket)
 {
-    size_t start;
-
     if (to.v == s->identity.server.v) {
         handle_waiter_message(s, to, group, type, ticket);
         return;
     }
-    struct buf *body = peer_message_begin(s, to, group, MESSAGE_WAITER, &start);
+    struct buf *body = peer_message_begin(s, to, group, MESSAGE_WAITER);
     /* Losing the message is safe. Without a connection to that server, the leader ends
      * the server's lease and drops its blocked commands, which are then queued again. */
     if (body == NULL) return;
     buf_put_u8(body, (uint8_t)type);
     buf_put_u64(body, ticket);
-    peer_message_end(s, to, start);
+    peer_message_end(s, to);
 }
 
 bool waiters_on_message(struct server *s, const struct peer_message *message)
@@ -787,14 +784,12 @@ static void resync_awaited_slots(struct server *s, const struct shard_waiters *o
 {
     uint8_t slots[SLOTS / 8] = {0};
     uint32_t first = SLOTS, last = 0;
-    uint64_t at = 0, hash;
-    void *value;
+    const struct awaited_key *key;
 
-    while (hmap_next(&owner->keys, &at, &hash, &value)) {
-        const uint32_t slot = ((const struct awaited_key *)value)->slot;
-        slots[slot / 8] |= (uint8_t)(1u << slot % 8);
-        if (slot < first) first = slot;
-        if (slot > last) last = slot;
+    for (uint64_t at = 0; (key = hmap_next_value(&owner->keys, &at)) != NULL;) {
+        slots[key->slot / 8] |= (uint8_t)(1u << key->slot % 8);
+        if (key->slot < first) first = key->slot;
+        if (key->slot > last) last = key->slot;
     }
     if (first > last || IS_MUTANT(s->config.mutant, paxos_waiter_sleeps)) return;
     shard_resync_slots(owner->gs->shard, first, last, slots, s->now);

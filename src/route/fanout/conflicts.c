@@ -7,6 +7,7 @@
 #include <stdlib.h>
 
 #include "base/text.h"
+#include "meta/record.h"
 #include "route/request/authorize.h"
 #include "route/request/task.h"
 #include "route/route.h"
@@ -24,8 +25,7 @@ struct conflict_record {
 
 struct conflicts_task {
     struct task task;
-    struct group_id *groups;
-    uint32_t n_groups, cap, group_index;
+    struct buf groups; /* The ids of the shards to query, each a u32. */
     int64_t count;
     /* The encoded records of concurrent writes (conflicts), as received from the
      * shards. */
@@ -38,7 +38,8 @@ static void free_conflicts_task(struct server *s, struct task *t)
 {
     struct conflicts_task *c = (struct conflicts_task *)(void *)t;
 
-    mem_free(s->mem, c->groups, c->cap * sizeof *c->groups);
+    (void)s;
+    buf_free(&c->groups);
     buf_free(&c->records);
     buf_free(&c->record_index);
 }
@@ -81,7 +82,7 @@ static void reply_server_name(const struct server *s, struct reply *r, uint32_t 
     const struct meta_server *server = meta_server(&s->meta, (struct server_id){id});
 
     if (server != NULL)
-        reply_bulk(r, (struct bytes){(const uint8_t *)server->name.at, server->name.len});
+        reply_bulk(r, meta_text_bytes(&server->name));
     else
         reply_bulk_int(r, id);
 }
@@ -184,24 +185,22 @@ static bool conflicts_step(struct server *s, struct task *t)
     struct conflicts_task *c = (struct conflicts_task *)(void *)t;
     char text[I64_TEXT_MAX];
 
-    if (t->n_requests > 0) {
-        if (t->last_result.outcome != ERROR_NONE) return task_fail(t, t->last_result.outcome);
-        /* The shard replied with an error. */
-        if (!parse_shard_conflicts(c, t->last_result.bytes)) return task_reply_with_last_result(t);
-        c->group_index++;
-    }
-    if (c->group_index == c->n_groups) {
+    const size_t next_at = t->n_requests * sizeof(uint32_t);
+
+    /* A reply that cannot be parsed is an error. */
+    if (t->n_requests > 0 &&
+        (t->last_result.outcome != ERROR_NONE || !parse_shard_conflicts(c, t->last_result.bytes)))
+        return task_reply_with_last_result(t);
+    if (next_at == c->groups.len) {
         reply_conflicts(s, c);
         return true;
     }
-    const struct bytes args[2] = {
-        BYTES_OF("CONFLICTS"),
-        {(const uint8_t *)text, format_i64(text, c->count)},
-    };
+    const struct group_id group = {load_u32le(c->groups.at + next_at)};
+    const struct bytes args[] = {BYTES_OF("CONFLICTS"), format_i64_as_bytes(text, c->count)};
     const struct forward head = {
         .caller = caller_encode_key_permissions(s, t->reply->client_ctx,
                                                 command_by_id(COMMAND_CONFLICTS), NULL)};
-    struct request *r = request_new_command(s, c->groups[c->group_index], head, args, 2);
+    struct request *r = request_new_command(s, group, head, args, 2);
     r->reads_only = true;
     r->read = READ_ANY;
     task_submit_request(s, t, r);
@@ -255,15 +254,13 @@ void conflicts_command_start(struct server *s, struct client_ctx *client, const 
     c->count = count;
     c->records = buf_new(s->mem);
     c->record_index = buf_new(s->mem);
-    c->cap = s->meta.n_shards;
-    c->groups = mem_alloc(s->mem, c->cap * sizeof *c->groups);
+    c->groups = buf_new(s->mem);
     for (uint32_t i = 0; i < s->meta.n_shards; i++) {
         const struct meta_shard *shard = s->meta.shards[i];
         const struct meta_keyspace *k = meta_keyspace(&s->meta, shard->keyspace);
-        if (k == NULL || !policy_has_capability(&k->policy, CAPABILITY_MERGES_WRITES) ||
-            (only != NULL && only != k))
-            continue;
-        c->groups[c->n_groups++] = shard->group;
+        if (k != NULL && policy_has_capability(&k->policy, CAPABILITY_MERGES_WRITES) &&
+            (only == NULL || only == k))
+            buf_put_u32(&c->groups, shard->group.v);
     }
     task_start(s, &c->task);
 }

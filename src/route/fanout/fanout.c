@@ -79,7 +79,8 @@ struct fanout {
     enum fanout_kind kind;
     uint8_t database; /* The client's database. */
     bool is_import;   /* The client has sent CLIENT IMPORT ON. */
-    struct fanout_shard *shards;
+    struct buf shard_memory;
+    struct fanout_shard *shards; /* Points into `shard_memory`. */
     /* meta.version and cutover_adoption_round() at the time when `shards` was filled. */
     uint64_t meta_version, adoption_round;
     /* The shard being visited, and the shard at which RANDOMKEY starts to look for a key. */
@@ -96,17 +97,13 @@ struct fanout {
 
 /* ---- task state ---- */
 
-static struct fanout *fanout_of_task(struct task *t)
-{
-    return (struct fanout *)(void *)t;
-}
-
 static void fanout_free(struct server *s, struct task *t)
 {
-    struct fanout *f = fanout_of_task(t);
+    struct fanout *f = (struct fanout *)(void *)t;
 
+    (void)s;
     buf_free(&f->keys);
-    mem_free(s->mem, f->shards, f->n_shards * sizeof *f->shards);
+    buf_free(&f->shard_memory);
 }
 
 /* ---- choosing the shards ---- */
@@ -121,9 +118,9 @@ static uint64_t scan_position_of_slot(uint32_t slot)
     return (uint64_t)slot << POSITION_SLOT_SHIFT;
 }
 
-/* Appends one struct fanout_shard to `list` for each range of f->slots in the shard. */
-static void append_shard_ranges(const struct fanout *f, const struct meta_shard *shard,
-                                const struct policy *policy, uint32_t ordinal, struct buf *list)
+/* Appends one struct fanout_shard to f->shard_memory for each range of f->slots in the shard. */
+static void append_shard_ranges(struct fanout *f, const struct meta_shard *shard,
+                                const struct policy *policy, uint32_t ordinal)
 {
     struct slot_range rest = {shard->slot_first, shard->slot_last + 1u}, run;
 
@@ -137,7 +134,7 @@ static void append_shard_ranges(const struct fanout *f, const struct meta_shard 
             .slots = {run.first > shard->slot_first ? run.first : 0,
                       run.end < rest.end ? run.end : SLOTS},
         };
-        buf_put(list, &visit, sizeof visit);
+        buf_put(&f->shard_memory, &visit, sizeof visit);
         rest.first = run.end;
     }
 }
@@ -151,7 +148,6 @@ static void list_shards_to_visit(struct server *s, struct fanout *f, uint32_t or
     const struct meta *m = &s->meta;
     const bool reports_keys = f->kind != FANOUT_FLUSH && f->kind != FANOUT_LOCK_LIST &&
                               f->kind != FANOUT_MIRROR;
-    struct buf list = buf_new(s->mem);
     const struct meta_shard *shard;
 
     f->meta_version = m->version;
@@ -165,12 +161,10 @@ static void list_shards_to_visit(struct server *s, struct fanout *f, uint32_t or
         if (reports_keys && meta_keyspace_database(m, keyspace) != f->database) continue;
         if (f->kind == FANOUT_LOCK_LIST && !policy_supports_locks(&keyspace->policy)) continue;
         for (uint32_t i = 0; (shard = meta_keyspace_shard_at(m, keyspace->id, i)) != NULL; i++)
-            append_shard_ranges(f, shard, &keyspace->policy, keyspace_ordinal(m, k), &list);
+            append_shard_ranges(f, shard, &keyspace->policy, keyspace_ordinal(m, k));
     }
-    f->shards = mem_alloc(s->mem, list.len);
-    f->n_shards = (uint32_t)(list.len / sizeof *f->shards);
-    if (list.len > 0) memcpy(f->shards, list.at, list.len);
-    buf_free(&list);
+    f->shards = (void *)f->shard_memory.at;
+    f->n_shards = (uint32_t)(f->shard_memory.len / sizeof *f->shards);
 }
 
 /* Removes the shards and hash slots that cannot contain a match of `glob`. */
@@ -191,8 +185,6 @@ static void filter_shards_by_pattern(struct server *s, struct fanout *f, struct 
         }
         f->shards[n++] = visit;
     }
-    f->shards = mem_resize(s->mem, f->shards, f->n_shards * sizeof *f->shards,
-                           n * sizeof *f->shards);
     f->n_shards = n;
 }
 
@@ -229,8 +221,7 @@ static void submit_to_current_shard(struct server *s, struct fanout *f, const st
 static bool submit_next_shard_request(struct server *s, struct fanout *f)
 {
     char text[I64_TEXT_MAX];
-    const struct bytes position = {(const uint8_t *)text,
-                                   format_i64(text, (int64_t)f->scan_position)};
+    const struct bytes position = format_i64_as_bytes(text, (int64_t)f->scan_position);
 
     if (f->kind == FANOUT_KEYS || f->is_scanning) {
         /* COUNT is the largest that a shard processes in one call. */
@@ -514,20 +505,6 @@ static bool continue_randomkey(struct server *s, struct fanout *f)
 
 /* ---- starting a command ---- */
 
-static bool parse_scan_cursor(struct bytes text, uint64_t *out)
-{
-    uint64_t v = 0;
-
-    if (text.len == 0) return false;
-    for (size_t i = 0; i < text.len; i++) {
-        const uint64_t digit = (uint64_t)text.at[i] - '0';
-        if (digit > 9 || v > (UINT64_MAX - digit) / 10) return false;
-        v = v * 10 + digit;
-    }
-    *out = v;
-    return true;
-}
-
 /* Skips the shards that a SCAN has already covered according to its cursor. `ordinal` is the
  * cursor's keyspace number, and `position` is its position in that keyspace's key order. */
 static void skip_scanned_shards(struct server *s, struct fanout *f, uint32_t ordinal,
@@ -554,7 +531,7 @@ static bool prepare_scan(struct server *s, struct fanout *f)
     uint64_t cursor;
     struct scan_options o;
 
-    if (!parse_scan_cursor(f->task.args[1], &cursor)) return task_fail(&f->task, ERROR_CURSOR);
+    if (!parse_u64(f->task.args[1], &cursor)) return task_fail(&f->task, ERROR_CURSOR);
     const uint32_t ordinal = (uint32_t)(cursor >> CURSOR_POSITION_BITS);
     const uint64_t mask = (UINT64_C(1) << CURSOR_POSITION_BITS) - 1;
     const enum error_code invalid = scan_options_parse(COMMAND_SCAN, f->task.args, f->task.n_args,
@@ -727,10 +704,9 @@ static bool continue_flush(struct server *s, struct fanout *f)
 }
 
 /* Discards the list of shards and the results, so that the command starts again. */
-static void restart_fanout(struct server *s, struct fanout *f)
+static void restart_fanout(struct fanout *f)
 {
-    mem_free(s->mem, f->shards, f->n_shards * sizeof *f->shards);
-    f->shards = NULL;
+    f->shard_memory.len = 0;
     f->n_shards = f->shard_index = f->task.n_requests = 0;
     f->keys.len = f->n_keys = f->scan_position = f->scan_count = 0;
     f->is_scanning = f->scans_all_shards = false;
@@ -748,11 +724,12 @@ static bool shards_contain_group(const struct fanout_shard *shards, uint32_t n,
  * flushed. Flushing such a shard again would delete keys that were written in between. */
 static bool resume_flush_in_new_shards(struct server *s, struct fanout *f)
 {
-    struct fanout_shard *old = f->shards;
-    const uint32_t n_old = f->n_shards, n_done = f->shard_index, keyspace = old[n_done].keyspace;
+    struct buf old_memory = f->shard_memory;
+    const struct fanout_shard *old = f->shards;
+    const uint32_t n_done = f->shard_index, keyspace = old[n_done].keyspace;
     uint32_t n = 0;
 
-    f->shards = NULL;
+    f->shard_memory = buf_new(s->mem);
     f->n_shards = f->shard_index = 0;
     f->scan_position = 0;
     /* SWAPDB may have assigned a different keyspace to the database that FLUSHDB is flushing. */
@@ -762,10 +739,8 @@ static bool resume_flush_in_new_shards(struct server *s, struct fanout *f)
         if (f->shards[i].keyspace >= keyspace &&
             !shards_contain_group(old, n_done, f->shards[i].group))
             f->shards[n++] = f->shards[i];
-    f->shards = mem_resize(s->mem, f->shards, f->n_shards * sizeof *f->shards,
-                           n * sizeof *f->shards);
     f->n_shards = n;
-    mem_free(s->mem, old, n_old * sizeof *old);
+    buf_free(&old_memory);
     if (failed) return task_fail(&f->task, ERROR_UNCERTAIN);
     if (n > 0) return submit_next_shard_request(s, f);
     reply_ok(TASK_REPLY(&f->task));
@@ -774,11 +749,11 @@ static bool resume_flush_in_new_shards(struct server *s, struct fanout *f)
 
 static bool fanout_step(struct server *s, struct task *t)
 {
-    struct fanout *f = fanout_of_task(t);
+    struct fanout *f = (struct fanout *)(void *)t;
 
     if (t->last_result.outcome == ERROR_CLOSED && f->meta_version < s->meta.version_keyspaces) {
         if (f->kind == FANOUT_FLUSH && t->n_requests > 1) return resume_flush_in_new_shards(s, f);
-        restart_fanout(s, f);
+        restart_fanout(f);
     }
     if (f->task.n_requests == 0) {
         if (fanout_prepare(s, f)) return true;
@@ -802,18 +777,12 @@ static bool fanout_step(struct server *s, struct task *t)
 }
 
 static const struct task_kind fanout_task_kind = {
-    .size = sizeof(struct fanout),
-    .scans_keys = true,
-    .step = fanout_step,
-    .cleanup = fanout_free,
-};
-static const struct task_kind flush_task_kind = {
-    .size = sizeof(struct fanout),
-    .outlives_client = true,
-    .scans_keys = true,
-    .step = fanout_step,
-    .cleanup = fanout_free,
-};
+    .size = sizeof(struct fanout), .scans_keys = true, .step = fanout_step, .cleanup = fanout_free};
+static const struct task_kind flush_task_kind = {.size = sizeof(struct fanout),
+                                                 .outlives_client = true,
+                                                 .scans_keys = true,
+                                                 .step = fanout_step,
+                                                 .cleanup = fanout_free};
 
 void fanout_start(struct server *s, struct client_ctx *c, const struct command *command,
                   const struct bytes *args, uint32_t n_args, const struct slot_set *slots)
@@ -836,7 +805,7 @@ void fanout_start(struct server *s, struct client_ctx *c, const struct command *
         slot_set_add_range(&f->slots, (struct slot_range){0, SLOTS});
     else
         f->slots = *slots;
-    f->keys = buf_new(s->mem);
+    f->keys = f->shard_memory = buf_new(s->mem);
     task_keep_args(&f->task, args, n_args);
     task_start(s, &f->task);
 }
@@ -857,7 +826,7 @@ bool fanout_decode_cursor(const struct meta *m, struct group_id group, struct by
 {
     uint64_t v;
 
-    if (!parse_scan_cursor(cursor, &v)) return false;
+    if (!parse_u64(cursor, &v)) return false;
     *position = (v & ((UINT64_C(1) << CURSOR_POSITION_BITS) - 1)) << SCAN_CURSOR_DROPPED_BITS;
     return v == 0 || v >> CURSOR_POSITION_BITS == keyspace_ordinal_of_group(m, group);
 }

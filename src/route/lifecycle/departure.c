@@ -22,14 +22,12 @@ enum {
 static void send_departure_message(struct server *s, struct server_id to, enum departure_kind kind,
                                    uint64_t number)
 {
-    size_t start;
-    struct buf *body = peer_message_begin(s, to, (struct group_id){META_GROUP}, MESSAGE_DEPARTURE,
-                                          &start);
+    struct buf *body = peer_message_begin(s, to, (struct group_id){META_GROUP}, MESSAGE_DEPARTURE);
 
     if (body == NULL) return;
     buf_put_u8(body, (uint8_t)kind);
     buf_put_u64(body, number);
-    peer_message_end_urgent(s, to, start);
+    peer_message_end_urgent(s, to);
 }
 
 static bool cluster_supports_departure(const struct server *s)
@@ -131,13 +129,10 @@ bool departure_has_unfinished_requests(const struct server *s)
  * count, because it can take long and can be repeated at another replica. */
 static bool has_request_in_flight(const struct server *s, struct server_id to)
 {
-    uint64_t at = 0, id;
-    void *value;
+    const struct request *r;
 
-    while (hmap_next(&s->route->sent_requests, &at, &id, &value)) {
-        const struct request *r = value;
+    for (uint64_t at = 0; (r = hmap_next_value(&s->route->sent_requests, &at)) != NULL;)
         if (r->destination.server.v == to.v && r->kind != FORWARD_WAIT) return true;
-    }
     return false;
 }
 

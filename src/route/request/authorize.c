@@ -8,7 +8,6 @@
 #include "base/hash.h"
 #include "context/audit.h"
 #include "context/users_check.h"
-#include "route/request/request_eval.h"
 #include "route/request/request_wait.h"
 
 enum { CACHED_USERS = 64 };

@@ -65,9 +65,7 @@ uint32_t nearby_first_voter_to_try(const struct server *s, const struct meta_sha
 
 static bool is_leaderless_shard(const struct server *s, struct group_id group)
 {
-    const struct meta_shard *shard = meta_shard(&s->meta, group);
-
-    return shard != NULL && meta_shard_is_leaderless(&s->meta, shard);
+    return group_lacks_capability(s, group, CAPABILITY_LEADER);
 }
 
 static bool is_read_any(const struct request *r)

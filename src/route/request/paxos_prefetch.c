@@ -2,6 +2,7 @@
 /* Acquires hash slots ahead of time for queued MODE paxos requests. See paxos_prefetch.h. */
 #include "route/request/paxos_prefetch.h"
 
+#include "base/minmax.h"
 #include "base/mutation.h"
 #include "route/request/request_eval.h"
 #include "route/request/request_queue.h"
@@ -72,10 +73,9 @@ void paxos_prefetch_lost_slots(struct server *s, struct group_state *gs,
                                struct request_queue *queue)
 {
     struct request *r = queue->first_waiting;
-    const struct instant last = queue->prefetched_at.ns > r->created_at.ns ? queue->prefetched_at
-                                                                           : r->created_at;
+    const uint64_t last_ns = max_u64(queue->prefetched_at.ns, r->created_at.ns);
 
-    if (s->now.ns < last.ns + server_timeout_ns(s, REACQUIRE_INTERVAL_MS, 1) ||
+    if (s->now.ns < last_ns + server_timeout_ns(s, REACQUIRE_INTERVAL_MS, 1) ||
         IS_MUTANT(s->config.mutant, paxos_prefetch_once))
         return;
     queue->prefetched_at = s->now;

@@ -3,6 +3,7 @@
  * paxos_wait.h. */
 #include "route/request/paxos_wait.h"
 
+#include "base/minmax.h"
 #include "base/mutation.h"
 #include "route/outage.h"
 #include "route/request/request_queue.h"
@@ -22,8 +23,7 @@ bool paxos_wait_extend_deadline(struct server *s, struct request *r)
         return false;
     /* A pop that waits for earlier pops must end before its sender times out with UNCERTAIN. */
     if (r->wait.hit_key_lock && r->wait.resource != 0) return false;
-    const uint64_t advanced_ns = r->queue->advanced_at.ns;
-    const uint64_t end_ns = (advanced_ns > r->created_at.ns ? advanced_ns : r->created_at.ns) +
+    const uint64_t end_ns = max_u64(r->queue->advanced_at.ns, r->created_at.ns) +
                             server_request_timeout_ns(s) + paxos_wait_extra_timeout_ns(s);
     if (s->now.ns >= end_ns || !outage_is_majority_reachable(s, shard)) return false;
     r->deadline.ns = end_ns;

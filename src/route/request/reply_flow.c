@@ -2,6 +2,7 @@
 /* Makes commands wait while their replies do not fit. See reply_flow.h. */
 #include "route/request/reply_flow.h"
 
+#include "base/minmax.h"
 #include "base/mutation.h"
 #include "route/request/pipeline_window.h"
 #include "route/request/request_queue.h"
@@ -196,8 +197,7 @@ bool reply_flow_withhold_follower_read(struct server *s, struct request *r,
     if (s->route->pubsub_messages.len > 0 ||
         !must_withhold_reply(s, r, reply->bytes.len + external_bytes))
         return false;
-    if (r->state != 0) request_leave_state(s, r);
-    request_enter_state(s, r, REQUEST_WAITING);
+    request_wait_again(s, r);
     return true;
 }
 
@@ -207,8 +207,7 @@ static uint64_t client_reserved_bytes_max(const struct server *s)
 {
     const uint64_t bytes = pipeline_window_size(s) * forward_limit_bytes(1);
 
-    if (bytes < CLIENT_RESERVED_LAN_BYTES_MAX) return CLIENT_RESERVED_LAN_BYTES_MAX;
-    return bytes < CLIENT_RESERVED_WAN_BYTES_MAX ? bytes : CLIENT_RESERVED_WAN_BYTES_MAX;
+    return min_u64(max_u64(bytes, CLIENT_RESERVED_LAN_BYTES_MAX), CLIENT_RESERVED_WAN_BYTES_MAX);
 }
 
 /* Returns whether `bytes` may be reserved for the reply to `r`. */
@@ -216,8 +215,7 @@ static bool may_reserve_space(struct server *s, const struct request *r, uint64_
 {
     struct client_memory *m = &s->route->memory;
     const struct client_ctx *c = request_client_ctx(r);
-    const uint64_t reserved_max = m->limit_bytes / 4 < RESERVED_BYTES_MAX ? m->limit_bytes / 4
-                                                                          : RESERVED_BYTES_MAX;
+    const uint64_t reserved_max = min_u64(m->limit_bytes / 4, RESERVED_BYTES_MAX);
 
     if (client_output_bytes(c) + bytes <= m->share_bytes) return true;
     if (c->reserved_bytes >= client_reserved_bytes_max(s)) return false;
@@ -250,9 +248,7 @@ bool reply_flow_may_forward(struct server *s, struct request *r, const struct re
     if (c == NULL) return r->origin != FROM_CLIENT || !follows;
     if (follows && queue->has_deferred_request) return false;
 
-    set_reply_limit(r, r->reply_flow.discarded_bytes > c->recent_reply_bytes
-                           ? r->reply_flow.discarded_bytes
-                           : c->recent_reply_bytes);
+    set_reply_limit(r, max_u64(r->reply_flow.discarded_bytes, c->recent_reply_bytes));
     if (!may_reserve_space(s, r, r->reply_flow.reserved_bytes)) {
         /* The estimate from the client's recent replies does not fit, but this reply may be
          * smaller. Try a smaller reservation if the client has no earlier pending reply. */
@@ -325,8 +321,7 @@ void reply_flow_on_deferred(struct server *s, struct request *r, const struct fo
         r->reply_flow.discarded_bytes = bytes;
         if (c != NULL && bytes > c->recent_reply_bytes) c->recent_reply_bytes = bytes;
     }
-    request_leave_state(s, r);
-    request_enter_state(s, r, REQUEST_WAITING);
+    request_wait_again(s, r);
     r->queue->has_deferred_request = true;
     if (r->queue->n_in_flight == 0)
         group_state_schedule_retry(s, server_group_state_ensure(s, r->group));

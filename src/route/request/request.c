@@ -2,6 +2,7 @@
 /* Decides where a request goes: the request is evaluated on this server, is forwarded to
  * the leader, or waits. request.h defines the terms, and request_queue.h describes the
  * ordering rules. */
+#include "base/minmax.h"
 #include "base/mutation.h"
 #include "base/text.h"
 #include "context/keyspace_stats.h"
@@ -12,7 +13,6 @@
 #include "route/outage.h"
 #include "route/request/cutover.h"
 #include "route/request/fetch_wait.h"
-#include "route/request/leader_transfer.h"
 #include "route/request/nearby.h"
 #include "route/request/position_origin.h"
 #include "route/request/reply_flow.h"
@@ -30,18 +30,11 @@
 
 /* ---- evaluation at the leader ---- */
 
-/* Returns whether the request is for a MODE paxos shard. There a read is evaluated again
- * if the other replicas do not confirm the result. */
-static bool may_be_evaluated_again(const struct server *s, const struct request *r)
-{
-    const struct policy *policy = policy_of_group(s, r->group);
-
-    return policy != NULL && policy_has_capability(policy, CAPABILITY_SLOT_OWNERS);
-}
-
+/* A client's request for a MODE paxos shard gets a reply of its own, because a read there is
+ * evaluated again if the other replicas do not confirm the result. */
 static struct pending_reply *pending_reply_for_evaluation(struct server *s, struct request *r)
 {
-    return r->origin == FROM_CLIENT && !may_be_evaluated_again(s, r)
+    return r->origin == FROM_CLIENT && !group_has_slot_owners(s, r->group)
                ? r->reply
                : pending_reply_new_for_request(s, r);
 }
@@ -65,9 +58,7 @@ static enum shard_refusal evaluate_wait(struct server *s, struct group_state *gs
     }
 
     r->position = write_position;
-    r->replica_wait.n_acks_needed = n_acks <= 0               ? 0
-                                    : n_acks < RAFT_PEERS_MAX ? (uint32_t)n_acks
-                                                              : RAFT_PEERS_MAX;
+    r->replica_wait.n_acks_needed = (uint32_t)min_i64(max_i64(n_acks, 0), RAFT_PEERS_MAX);
     const uint64_t day_ms = UINT64_C(86400000);
     const uint64_t wait_ms = ms > 0 && (uint64_t)ms < day_ms ? (uint64_t)ms : day_ms;
     r->deadline.ns = s->now.ns + wait_ms * NS_PER_MS;
@@ -76,38 +67,8 @@ static enum shard_refusal evaluate_wait(struct server *s, struct group_state *gs
     r->destination.term = shard_term(gs->shard);
     if (shard_count_acked_replicas(gs->shard, &write_position) < r->replica_wait.n_acks_needed)
         shard_request_immediate_acks(gs->shard);
-    request_enter_state(s, r, REQUEST_AWAITING_ACKS);
+    request_enter_state(s, r, REQUEST_AWAITING_REPLICA);
     group_state_mark_dirty(s, gs);
-    return SHARD_ACCEPTED;
-}
-
-bool request_finish_if_transfer_ended(struct server *s, const struct group_state *gs,
-                                      struct request *r)
-{
-    struct buf bytes = buf_new(s->mem);
-    struct reply reply = {&bytes, 2};
-    const bool ended = leader_transfer_check_progress(s, gs, r->destination.server,
-                                                      r->destination.term,
-                                                      &reply) == LEADER_TRANSFER_ENDED;
-
-    if (ended) request_finish_with_bytes(s, r, buf_bytes(&bytes));
-    buf_free(&bytes);
-    return ended;
-}
-
-static enum shard_refusal evaluate_leader_transfer(struct server *s, struct group_state *gs,
-                                                   struct request *r)
-{
-    struct server_id to;
-
-    if (!shard_is_ready_leader(gs->shard) || !leader_transfer_parse_target(request_decode(r), &to))
-        return SHARD_NOT_LEADER;
-    if (to.v != s->identity.server.v) shard_transfer_leadership(gs->shard, to, s->now);
-    group_state_mark_dirty(s, gs);
-    r->destination.server = to;
-    r->destination.term = shard_term(gs->shard);
-    request_enter_state(s, r, REQUEST_LEADER_TRANSFER);
-    (void)request_finish_if_transfer_ended(s, gs, r);
     return SHARD_ACCEPTED;
 }
 
@@ -181,7 +142,7 @@ static enum shard_refusal limit_eviction_wait(struct server *s, const struct req
     if (refusal != SHARD_EVICTING) return refusal;
     const struct instant since = shard_evicting_since(
         server_group_state_ensure(s, r->group)->shard);
-    const uint64_t began_ns = since.ns > r->created_at.ns ? since.ns : r->created_at.ns;
+    const uint64_t began_ns = max_u64(since.ns, r->created_at.ns);
 
     if (!r->throttle.has_waited) keyspace_stats_of_group(s, r->group)->shards.evict_waits++;
     return since.ns != 0 && s->now.ns > began_ns + server_request_timeout_ns(s) / 2
@@ -453,7 +414,7 @@ static struct shard_position position_to_send(const struct request *r)
 /* Appends the request's body to a peer message and sends the message. For a large body,
  * only the header that changes with each attempt is copied; the rest is sent by
  * reference. */
-static void send_request_body(struct server *s, struct request *r, struct buf *out, size_t start)
+static void send_request_body(struct server *s, struct request *r, struct buf *out)
 {
     const bool large = r->body.len >= BLOCK_BYTES_MIN;
     const size_t at = out->len;
@@ -464,7 +425,7 @@ static void send_request_body(struct server *s, struct request *r, struct buf *o
     forward_set_target(out->at + at, r->id, term, r->database, &position);
     forward_set_flow(out->at + at, r->reply_flow.forward);
     if (!large) {
-        peer_message_end(s, r->destination.server, start);
+        peer_message_end(s, r->destination.server);
         return;
     }
     request_share_body(r);
@@ -474,7 +435,7 @@ static void send_request_body(struct server *s, struct request *r, struct buf *o
         .len = r->body.len - FORWARD_TARGET_BYTES,
         .insert_offset = out->len,
     };
-    peer_message_end_with_external(s, r->destination.server, start, &rest);
+    peer_message_end_with_external(s, r->destination.server, &rest);
 }
 
 /* Returns the request queue that `r` is in or would join, or NULL if its client has no
@@ -587,10 +548,9 @@ static bool try_forward(struct server *s, struct group_state *gs, struct request
     r->destination.term = path.term;
     r->destination.conn = path.conn;
     if (r->may_use_script_sha) script_cache_send_for_request(s, r);
-    size_t start;
-    struct buf *body = peer_message_begin(s, target, r->group, MESSAGE_FORWARD, &start);
+    struct buf *body = peer_message_begin(s, target, r->group, MESSAGE_FORWARD);
     if (body == NULL) return false;
-    send_request_body(s, r, body, start);
+    send_request_body(s, r, body);
     s->stats.forwarded++;
     request_enter_state(s, r, REQUEST_SENT);
     nearby_on_forwarded(s, r);

@@ -41,22 +41,17 @@ enum request_state {
     /* A linearizable read at a follower waits for the leader to confirm that the follower
      * is up to date (Raft ReadIndex). The request is in route_group.replica_waits. */
     REQUEST_READ_INDEX,
-    /* WAIT is waiting for replicas to acknowledge a write. The request is in
-     * route_group.replica_waits. */
-    REQUEST_AWAITING_ACKS,
-    /* Waits for a leadership transfer to complete or fail. The request is in
-     * route_group.replica_waits. */
-    REQUEST_LEADER_TRANSFER,
+    /* Waits in route_group.replica_waits until the local replica shows the result. The kind of the
+     * request says which: enough acknowledgements for FORWARD_WAIT, the end of the transfer for
+     * FORWARD_TRANSFER_LEADER, or the application of another server's change for FORWARD_META. */
+    REQUEST_AWAITING_REPLICA,
     /* Executed on this server. The reply is held until its condition is met, such as the
      * commit of the write. */
     REQUEST_AWAITING_CONDITION,
-    /* A change of the cluster metadata that the leader on another server has executed.
-     * The reply waits until this server has applied the change too. */
-    REQUEST_AWAITING_APPLY,
     /* MODE paxos: a read that waits for a majority to confirm the result. The read is
      * evaluated again if other replicas have newer data. */
     REQUEST_CONFIRMING_READ,
-    /* The request was refused with nothing applied. The error is sent to the client after
+    /* The request was refused with nothing applied. NOQUORUM is sent to the client after
      * a short delay, to slow down the client's retries. */
     REQUEST_DELAYING_ERROR,
 };
@@ -71,10 +66,10 @@ enum request_origin { FROM_CLIENT = 1, FROM_PEER, FROM_TASK, FROM_SERVER };
 
 /* The server that executes the request, or to which the request transfers leadership. */
 struct request_destination {
-    /* REQUEST_SENT: the receiving server. REQUEST_LEADER_TRANSFER: the intended new leader. */
+    /* REQUEST_SENT: the receiving server. FORWARD_TRANSFER_LEADER: the intended new leader. */
     struct server_id server;
-    /* In state REQUEST_SENT: the term in which `server` is believed to lead. In state
-     * REQUEST_LEADER_TRANSFER: the term in which the leadership transfer began. */
+    /* In state REQUEST_SENT: the term in which `server` is believed to lead. For
+     * FORWARD_TRANSFER_LEADER: the term in which the leadership transfer began. */
     struct term term;
     struct conn_id conn; /* REQUEST_SENT: the peer connection that was used. */
 };
@@ -116,7 +111,7 @@ struct request_replica_read {
     bool is_stale;
 };
 
-/* What delays a request in state REQUEST_WAITING or REQUEST_DELAYING_ERROR (request_wait.c). */
+/* What delays a request in state REQUEST_WAITING (request_wait.c). */
 struct request_wait {
     /* In state REQUEST_WAITING: the shard currently refuses one of the request's keys,
      * because the key may be moving to another shard (cutover.h). */
@@ -134,17 +129,16 @@ struct request_wait {
     /* The command has its own timeout (LOCK ACQUIRE with WAIT), and the leader may keep
      * the request waiting that long. */
     bool has_lock_wait;
-    enum error_code delayed_error; /* REQUEST_DELAYING_ERROR: the error to send. */
 };
 
 /* The progress of the local replica that the request waits for (request_retry.c). */
 struct request_replica_wait {
     uint64_t read_index_round; /* REQUEST_READ_INDEX: number of the ReadIndex round to wait for. */
     /* For a change of the cluster metadata: the change's index in the meta shard's log.
-     * In state REQUEST_AWAITING_APPLY, the request waits until this server has applied that index.
+     * In state REQUEST_AWAITING_REPLICA, the request waits until this server has applied that index.
      * The `on_done` callback may read the field. */
     struct log_index meta_index;
-    /* In state REQUEST_AWAITING_ACKS: the number of replicas whose acknowledgement WAIT is
+    /* For FORWARD_WAIT: the number of replicas whose acknowledgement WAIT is
      * waiting for. */
     uint32_t n_acks_needed;
     struct dlist_link link; /* The link in route_group.replica_waits. */
@@ -262,11 +256,17 @@ static inline uint32_t request_client_id(const struct client_ctx *c)
     return c != NULL && c->id < end ? (uint32_t)c->id : 0;
 }
 
-/* Finds the group and keyspace that serve a command's keys. Returns false and sets `error` if
- * there is no single such group, for example to ERROR_CROSSSLOT. */
-MUST_USE bool request_find_shard(struct server *s, uint8_t database, const struct command *command,
-                                 const struct bytes *args, uint32_t n_args, struct group_state **gs,
-                                 const struct meta_keyspace **keyspace, enum error_code *error);
+/* The group and keyspace that serve a command's keys. If there is no single such group, both are
+ * NULL and `error` is the reason, such as ERROR_CROSSSLOT. */
+struct command_route {
+    struct group_state *gs;
+    const struct meta_keyspace *keyspace;
+    enum error_code error;
+};
+/* Routes a command by its keys. */
+struct command_route request_find_shard(struct server *s, uint8_t database,
+                                        const struct command *command, const struct bytes *args,
+                                        uint32_t n_args);
 /* Starts a client's data command outside MULTI. The command is evaluated immediately if
  * this server leads the shard, and otherwise becomes a request. Returns false, having
  * done nothing, if the keys are in several shards. */

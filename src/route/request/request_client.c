@@ -20,42 +20,41 @@ static bool is_too_new(uint32_t level, const struct command *command, const stru
            (level < META_FEATURE_REDIS_8 && command_needs_redis_8(command, args, n_args));
 }
 
-bool request_find_shard(struct server *s, uint8_t database, const struct command *command,
-                        const struct bytes *args, uint32_t n_args, struct group_state **gs,
-                        const struct meta_keyspace **keyspace, enum error_code *error)
+struct command_route request_find_shard(struct server *s, uint8_t database,
+                                        const struct command *command, const struct bytes *args,
+                                        uint32_t n_args)
 {
     const struct large_command *large = route_find_large_command(s, args);
     const struct meta_shard *shard = NULL;
+    enum error_code error = ERROR_NONE;
     uint32_t at = 0;
-    *gs = NULL;
-    *error = ERROR_NONE;
+
     if (UNLIKELY(s->meta.cluster.feature_level < META_FEATURE_LEVEL_MAX) && s->meta.has_cluster &&
         is_too_new(s->meta.cluster.feature_level, command, args, n_args))
-        *error = ERROR_NEWER_COMMAND;
-    while (*error == ERROR_NONE && (at = command_next_key(command, at, args, n_args)) != 0) {
+        error = ERROR_NEWER_COMMAND;
+    while (error == ERROR_NONE && (at = command_next_key(command, at, args, n_args)) != 0) {
         const struct bytes key = args[at];
         const struct meta_shard *key_shard = meta_shard_for_key(&s->meta, database, key);
         if (key.len > KEY_MAX)
-            *error = ERROR_KEY_LONG;
+            error = ERROR_KEY_LONG;
         else if (key_shard == NULL)
-            *error = ERROR_NOLEADER; /* The cluster metadata has not arrived yet. */
+            error = ERROR_NOLEADER; /* The cluster metadata has not arrived yet. */
         else if (shard != NULL && key_shard != shard)
-            *error = ERROR_CROSSSLOT;
+            error = ERROR_CROSSSLOT;
         shard = key_shard;
         if (UNLIKELY(large != NULL) && at < large->last_routed_key) at = large->last_routed_key;
     }
     /* A script without keys runs in the shard of the empty key. */
-    if (shard == NULL && *error == ERROR_NONE) {
+    if (shard == NULL && error == ERROR_NONE) {
         shard = meta_shard_for_key(&s->meta, database, BYTES_OF(""));
-        if (shard == NULL) *error = ERROR_NOLEADER;
+        if (shard == NULL) error = ERROR_NOLEADER;
     }
-    if (*error == ERROR_NONE &&
+    if (error == ERROR_NONE &&
         database_written_by_command(command, args, n_args, database) != database)
-        *error = ERROR_CROSSSLOT;
-    if (*error != ERROR_NONE || shard == NULL) return false;
-    *gs = server_group_state_ensure(s, shard->group);
-    *keyspace = meta_keyspace(&s->meta, shard->keyspace);
-    return true;
+        error = ERROR_CROSSSLOT;
+    if (error != ERROR_NONE || shard == NULL) return (struct command_route){.error = error};
+    return (struct command_route){server_group_state_ensure(s, shard->group),
+                                  meta_keyspace(&s->meta, shard->keyspace), ERROR_NONE};
 }
 
 static struct request *new_command_request(struct server *s, struct client_ctx *c,
@@ -219,13 +218,14 @@ bool request_try_immediate_pop(struct server *s, struct pending_reply *a, struct
 bool request_start_command(struct server *s, struct client_ctx *c, const struct command *command,
                            const struct bytes *args, uint32_t n_args)
 {
-    struct group_state *gs;
-    const struct meta_keyspace *keyspace;
-    enum error_code error;
-    if (!request_find_shard(s, c->database, command, args, n_args, &gs, &keyspace, &error)) {
+    const struct command_route route = request_find_shard(s, c->database, command, args, n_args);
+    const struct meta_keyspace *keyspace = route.keyspace;
+    struct group_state *gs = route.gs;
+
+    if (route.error != ERROR_NONE) {
         calls_set_keyspace_by_first_key(s, c, command, args, n_args);
-        if (error == ERROR_CROSSSLOT) return false;
-        client_reply_error_code(s, c, error == ERROR_NONE ? ERROR_SYNTAX : error);
+        if (route.error == ERROR_CROSSSLOT) return false;
+        client_reply_error_code(s, c, route.error);
         return true;
     }
     calls_set_keyspace(&s->route->calls, keyspace->id, (command->flags & CF_WRITE) != 0,
@@ -250,7 +250,7 @@ bool request_start_command(struct server *s, struct client_ctx *c, const struct 
         if (refusal == SHARD_ACCEPTED) return true;
         if (withheld_bytes > 0) pending_reply_trim(a);
         if (a->state != PENDING_REPLY_FILLING) a = NULL;
-        error = request_error_for_refusal(s, refusal);
+        const enum error_code error = request_error_for_refusal(s, refusal);
         const bool fails_over = refusal == SHARD_DISK_FULL && gs->route->disks.has_better_replicas;
         if (error != ERROR_NONE && !fails_over) {
             refuse_command(s, gs, a == NULL ? pending_reply_reserve(c) : a, error);

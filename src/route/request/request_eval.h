@@ -13,6 +13,13 @@ bool request_database_was_swapped(const struct server *s, const struct request *
 /* Returns the policy of the group's keyspace, or NULL for an unknown group or the meta
  * shard. */
 const struct policy *policy_of_group(const struct server *s, struct group_id group);
+/* Returns whether the group belongs to a keyspace of MODE paxos. */
+static inline bool group_has_slot_owners(const struct server *s, struct group_id group)
+{
+    const struct policy *policy = policy_of_group(s, group);
+
+    return policy != NULL && policy_has_capability(policy, CAPABILITY_SLOT_OWNERS);
+}
 /* Returns whether the keyspace uses last-writer-wins and this server's clock is too far
  * off to order writes. */
 static inline bool request_has_clock_skew(const struct server *s, const struct policy *p)

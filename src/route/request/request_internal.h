@@ -67,7 +67,12 @@ bool request_replica_lags(const struct server *s, const struct group_state *gs,
  * Returns false if the replica currently refuses one of the keys; the leader may still be able to
  * serve the read. */
 bool request_read_local_replica(struct server *s, struct group_state *gs, struct request *r);
-/* Finishes a leadership transfer request if the transfer has ended. Returns true if `r`
- * was finished and freed. */
-bool request_finish_if_transfer_ended(struct server *s, const struct group_state *gs,
-                                      struct request *r);
+
+/* ---- leader_transfer.c ---- */
+
+/* Starts the leadership transfer that `r` asks for. */
+enum shard_refusal evaluate_leader_transfer(struct server *s, struct group_state *gs,
+                                            struct request *r);
+/* Finishes and frees a leadership transfer request if the transfer has ended. */
+void leader_transfer_finish_if_ended(struct server *s, const struct group_state *gs,
+                                     struct request *r);

@@ -153,7 +153,7 @@ static void handle_forward_reply(struct server *s, struct server_id from,
         request_replace_body(r, buf_new(s->mem));
         buf_put(&r->body, reply->bytes.at, reply->bytes.len);
         r->replica_wait.meta_index = reply->position.index;
-        request_enter_state(s, r, REQUEST_AWAITING_APPLY);
+        request_enter_state(s, r, REQUEST_AWAITING_REPLICA);
         return;
     }
     reply_flow_record_reply_size(r, reply);

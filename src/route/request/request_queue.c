@@ -437,16 +437,13 @@ static void drain_wait_lists(struct server *s, struct group_state *gs,
                              void (*handle)(struct server *s, struct request *r))
 {
     struct hmap lists = gs->route->wait_lists;
-    uint64_t at = 0, resource_id;
-    void *value;
+    const struct wait_list *list;
 
     if (lists.count == 0) return;
     gs->route->wait_lists = hmap_new(s->mem);
-    while (hmap_next(&lists, &at, &resource_id, &value)) {
-        const struct wait_list *list = value;
+    for (uint64_t at = 0; (list = hmap_next_value(&lists, &at)) != NULL;)
         for (uint32_t n = list->shard_view.n; n > 0; n--)
             handle(s, list->first->first_waiting);
-    }
     hmap_free(&lists);
 }
 

@@ -5,12 +5,6 @@
 #include "route/outage.h"
 #include "route/request/request_internal.h"
 
-static void requeue_request(struct server *s, struct request *r)
-{
-    request_leave_state(s, r);
-    request_enter_state(s, r, REQUEST_WAITING);
-}
-
 static void check_read_index_request(struct server *s, struct group_state *gs, struct request *r)
 {
     const struct request *first_waiting = r->queue->first_waiting;
@@ -20,7 +14,7 @@ static void check_read_index_request(struct server *s, struct group_state *gs, s
      * is waiting again, because that request must finish first. */
     if (!request_has_local_replica(s, gs) ||
         (first_waiting != NULL && first_waiting->serial < r->serial)) {
-        requeue_request(s, r);
+        request_wait_again(s, r);
         return;
     }
     switch (shard_check_read_index(gs->shard, r->replica_wait.read_index_round)) {
@@ -38,10 +32,10 @@ static void check_read_index_request(struct server *s, struct group_state *gs, s
             break;
         }
         r->replica_read.needs_leader = true;
-        requeue_request(s, r);
+        request_wait_again(s, r);
         return;
     case CONDITION_DISCARDED:
-    case CONDITION_LOST: requeue_request(s, r); return;
+    case CONDITION_LOST: request_wait_again(s, r); return;
     }
 }
 
@@ -52,14 +46,14 @@ static void check_replica_waits(struct server *s, struct group_state *gs)
         next = at->next;
         if (r->state == REQUEST_READ_INDEX) {
             check_read_index_request(s, gs, r);
-        } else if (r->state == REQUEST_AWAITING_ACKS) {
+        } else if (r->kind == FORWARD_WAIT) {
             const uint32_t n = shard_count_acked_replicas(gs->shard, &r->position);
             if (!shard_is_ready_leader(gs->shard))
                 request_finish(s, r, NULL, ERROR_UNCERTAIN);
             else if (n >= r->replica_wait.n_acks_needed)
                 request_finish_with_ack_count(s, r, n);
-        } else if (r->state == REQUEST_LEADER_TRANSFER) {
-            (void)request_finish_if_transfer_ended(s, gs, r);
+        } else if (r->kind == FORWARD_TRANSFER_LEADER) {
+            leader_transfer_finish_if_ended(s, gs, r);
         } else if (shard_applied_index(gs->shard).v >= r->replica_wait.meta_index.v) {
             request_finish_with_bytes(s, r, buf_bytes(&r->body));
         }

@@ -45,9 +45,7 @@ bool request_is_stale_at_site(const struct server *s, const struct request *r)
     /* Exclude a request that came here only because this replica is nearby: its sender can try
      * another replica. */
     if (r->replica_read.nearby_state == NEARBY_SENT) return false;
-    const struct meta_shard *shard = meta_shard(&s->meta, r->group);
-    return shard != NULL &&
-           !meta_shard_has_capability(&s->meta, shard, CAPABILITY_SHARED_POSITIONS);
+    return group_lacks_capability(s, r->group, CAPABILITY_SHARED_POSITIONS);
 }
 
 /* Returns whether the client's later requests must wait for this request's reply. They
@@ -147,9 +145,7 @@ void request_leave_state(struct server *s, struct request *r)
         r->destination.conn.v = 0;
         break;
     case REQUEST_READ_INDEX:
-    case REQUEST_AWAITING_ACKS:
-    case REQUEST_LEADER_TRANSFER:
-    case REQUEST_AWAITING_APPLY:
+    case REQUEST_AWAITING_REPLICA:
         dlist_remove(&server_group_state_ensure(s, r->group)->route->replica_waits,
                      &r->replica_wait.link);
         break;
@@ -177,22 +173,16 @@ void request_free(struct server *s, struct request *r)
     mem_free(s->mem, r, sizeof *r);
 }
 
-static bool is_paxos_request(const struct server *s, const struct request *r)
-{
-    const struct meta_shard *shard = meta_shard(&s->meta, r->group);
-
-    return shard != NULL && meta_shard_has_capability(&s->meta, shard, CAPABILITY_SLOT_OWNERS);
-}
-
 /* Returns whether the request should fail early during an outage (outage.h). The server's
  * internal requests keep their full timeout, because they are retried anyway. In MODE
  * paxos, requests from peers fail early too, because the sender cannot know that this
  * replica lacks a majority. */
 static bool fails_early_in_outage(const struct server *s, const struct request *r)
 {
-    return !r->timeout.ignores_outage && (r->origin == FROM_CLIENT || r->origin == FROM_TASK ||
-                                          (r->origin == FROM_SERVER && r->kind == FORWARD_BLOCK) ||
-                                          (r->origin == FROM_PEER && is_paxos_request(s, r)));
+    return !r->timeout.ignores_outage &&
+           (r->origin == FROM_CLIENT || r->origin == FROM_TASK ||
+            (r->origin == FROM_SERVER && r->kind == FORWARD_BLOCK) ||
+            (r->origin == FROM_PEER && group_has_capability(s, r->group, CAPABILITY_SLOT_OWNERS)));
 }
 
 /* Shortens the timeout of a waiting request because no leader is expected soon. */
@@ -253,9 +243,7 @@ void request_enter_state(struct server *s, struct request *r, enum request_state
         break;
     case REQUEST_CONFIRMING_READ: break;
     case REQUEST_READ_INDEX:
-    case REQUEST_AWAITING_ACKS:
-    case REQUEST_LEADER_TRANSFER:
-    case REQUEST_AWAITING_APPLY:
+    case REQUEST_AWAITING_REPLICA:
         dlist_append(&gs->route->replica_waits, &r->replica_wait.link);
         break;
     }
@@ -263,10 +251,15 @@ void request_enter_state(struct server *s, struct request *r, enum request_state
     if (state == REQUEST_READ_INDEX) fetch_wait_prefetch_keys(s, gs, r);
 }
 
-void request_requeue(struct server *s, struct request *r)
+void request_wait_again(struct server *s, struct request *r)
 {
     if (r->state != 0) request_leave_state(s, r);
     request_enter_state(s, r, REQUEST_WAITING);
+}
+
+void request_requeue(struct server *s, struct request *r)
+{
+    request_wait_again(s, r);
     group_state_schedule_retry(s, server_group_state_ensure(s, r->group));
 }
 
@@ -281,9 +274,7 @@ static void reply_to_peer(struct server *s, struct request *r, const struct forw
         out.leader = s->identity.server;
         out.term = shard_term(gs->shard);
     }
-    size_t start;
-    struct buf *body = peer_message_begin(s, r->sender.server, r->group, MESSAGE_FORWARD_REPLY,
-                                          &start);
+    struct buf *body = peer_message_begin(s, r->sender.server, r->group, MESSAGE_FORWARD_REPLY);
     /* The reply cannot be sent. The server that forwarded the request will time out, and
      * will report UNCERTAIN if the request was a write. */
     if (body == NULL) return;
@@ -296,9 +287,9 @@ static void reply_to_peer(struct server *s, struct request *r, const struct forw
     forward_reply_encode(body, &out);
     buf_free(&compatible_error);
     if (external.block == NULL)
-        peer_message_end(s, r->sender.server, start);
+        peer_message_end(s, r->sender.server);
     else
-        peer_message_end_with_external(s, r->sender.server, start, &external);
+        peer_message_end_with_external(s, r->sender.server, &external);
 }
 
 /* Returns whether a forwarded request may have changed data. The reply does not state
@@ -312,33 +303,17 @@ static void reply_to_peer(struct server *s, struct request *r, const struct forw
 static bool may_have_written(const struct server *s, const struct request *r,
                              const struct forward_reply *reply)
 {
-    const struct meta_shard *shard = meta_shard(&s->meta, r->group);
-
     if (!r->writes) return false;
     if (r->reply->client_ctx->last_uncertain_command != 0)
         return reply->bytes.len == 0 || reply->bytes.at[0] != '-';
     return reply->term.v == 0 || reply->position.term.v == reply->term.v ||
-           (shard != NULL &&
-            !meta_shard_has_capability(&s->meta, shard, CAPABILITY_SHARED_POSITIONS));
+           group_lacks_capability(s, r->group, CAPABILITY_SHARED_POSITIONS);
 }
 
 bool request_result_is_error(const struct forward_reply *reply, enum error_code error,
                              enum error_code wanted)
 {
     return error == ERROR_NONE ? error_matches_reply(wanted, reply->bytes) : error == wanted;
-}
-
-static bool result_is_uncertain(const struct forward_reply *reply, enum error_code error)
-{
-    return request_result_is_error(reply, error, ERROR_UNCERTAIN) ||
-           request_result_is_error(reply, error, ERROR_UNCERTAIN_LATE);
-}
-
-static void record_uncertain_write(const struct request *r)
-{
-    struct client_ctx *c = request_result_client(r);
-
-    if (c != NULL && r->writes) client_record_uncertain_write(c);
 }
 
 /* Delays a client's NOQUORUM error until the request is OUTAGE_WAIT_MS old, so that
@@ -351,7 +326,6 @@ static bool delay_noquorum_error(struct server *s, struct request *r,
 
     if (r->origin != FROM_CLIENT || s->now.ns >= due_ns) return false;
     if (!request_result_is_error(reply, error, ERROR_NOQUORUM)) return false;
-    r->wait.delayed_error = ERROR_NOQUORUM;
     r->deadline.ns = due_ns;
     r->reply->source_request = NULL;
     request_enter_state(s, r, REQUEST_DELAYING_ERROR);
@@ -404,7 +378,9 @@ void request_finish(struct server *s, struct request *r, const struct forward_re
     reply_flow_release_space(s, r);
     if (delay_noquorum_error(s, r, reply, error)) return;
     if (error == ERROR_UNCERTAIN || error == ERROR_UNCERTAIN_LATE) s->stats.uncertain++;
-    if (result_is_uncertain(reply, error)) record_uncertain_write(r);
+    if (result_is_uncertain(error, error == ERROR_NONE ? reply->bytes : BYTES_OF("")) &&
+        r->writes && request_result_client(r) != NULL)
+        client_record_uncertain_write(request_result_client(r));
     if (request_result_is_error(reply, error, ERROR_LOST) && request_result_client(r) != NULL)
         client_clear_lost_position(request_result_client(r), r->group);
     switch (r->origin) {
@@ -516,16 +492,18 @@ void request_on_condition_result(struct server *s, struct request *r, struct pen
 
 /* ---- lost connections and leaders ---- */
 
-/* Retries a read whose leader or peer connection was lost. Fails the read instead if a
- * later request of the same client has already finished (L3 in request_queue.h). */
-static void retry_lost_read(struct server *s, struct group_state *gs, struct request *r)
+/* Handles a request whose leader or peer connection was lost. A write ends as UNCERTAIN. A read is
+ * retried, unless a later request of the same client has already finished (L3 in
+ * request_queue.h). */
+static void abandon_sent_request(struct server *s, struct group_state *gs, struct request *r)
 {
     if (gs->route->leader_hint.v == r->destination.server.v) gs->route->leader_hint.v = 0;
-    if (request_was_overtaken(r)) {
+    if (!r->reads_only)
+        request_finish(s, r, NULL, ERROR_UNCERTAIN);
+    else if (request_was_overtaken(r))
         request_finish(s, r, NULL, ERROR_NOLEADER);
-        return;
-    }
-    request_requeue(s, r);
+    else
+        request_requeue(s, r);
 }
 
 typedef bool request_filter_fn(const struct server *s, const struct request *r, const void *ctx);
@@ -537,10 +515,9 @@ static void abandon_sent_requests(struct server *s, request_filter_fn *is_lost, 
     /* Collect the requests first, because finishing a request may modify the hash
      * table. */
     struct heap lost = heap_new(s->mem);
-    uint64_t at = 0, id;
-    void *value;
-    while (hmap_next(&s->route->sent_requests, &at, &id, &value)) {
-        struct request *r = value;
+    struct request *r;
+
+    for (uint64_t at = 0; (r = hmap_next_value(&s->route->sent_requests, &at)) != NULL;) {
         if (!is_lost(s, r, ctx)) continue;
         /* A write whose reply is lost may have been applied. The client's earlier
          * reads must then not be sent again, because they could see that later write (L3
@@ -551,15 +528,9 @@ static void abandon_sent_requests(struct server *s, request_filter_fn *is_lost, 
         heap_set(&lost, &r->timer, r->serial);
     }
     for (struct heap_node *node; (node = heap_min(&lost)) != NULL;) {
-        struct request *r = CONTAINER_OF(node, struct request, timer);
+        r = CONTAINER_OF(node, struct request, timer);
         heap_remove(&lost, node);
-        struct group_state *gs = server_group_state_ensure(s, r->group);
-        if (r->reads_only) {
-            retry_lost_read(s, gs, r);
-            continue;
-        }
-        if (gs->route->leader_hint.v == r->destination.server.v) gs->route->leader_hint.v = 0;
-        request_finish(s, r, NULL, ERROR_UNCERTAIN);
+        abandon_sent_request(s, server_group_state_ensure(s, r->group), r);
     }
     heap_free(&lost);
 }
@@ -578,9 +549,8 @@ void requests_on_conn_lost(struct server *s, struct conn_id conn)
 /* Returns whether `r` was sent to a hung server, for a group that has a single leader. */
 static bool awaits_hung_leader(const struct server *s, const struct request *r)
 {
-    if (!peer_is_hung(s, r->destination.server)) return false;
-    const struct meta_shard *shard = meta_shard(&s->meta, r->group);
-    return shard != NULL && !meta_shard_is_leaderless(&s->meta, shard);
+    return peer_is_hung(s, r->destination.server) &&
+           group_has_capability(s, r->group, CAPABILITY_LEADER);
 }
 
 /* Returns whether `r` was sent to a hung server, and another server leads in a later term. */
@@ -602,16 +572,13 @@ static bool awaits_replaced_leader(const struct server *s, const struct request 
 void requests_on_peers_hung(struct server *s)
 {
     struct buf groups = buf_new(s->mem);
-    uint64_t at = 0, id;
-    void *value;
+    const struct request *r;
 
     abandon_sent_requests(s, awaits_replaced_leader, NULL);
     /* A server without a replica learns of a new leader only by asking. Collect the groups first,
      * because asking modifies the hash table. */
-    while (hmap_next(&s->route->sent_requests, &at, &id, &value)) {
-        const struct request *r = value;
+    for (uint64_t at = 0; (r = hmap_next_value(&s->route->sent_requests, &at)) != NULL;)
         if (awaits_hung_leader(s, r)) buf_put_u32(&groups, r->group.v);
-    }
     for (size_t i = 0; i < groups.len; i += sizeof(uint32_t))
         request_discover_leader(s, (struct group_id){load_u32le(groups.at + i)});
     buf_free(&groups);
@@ -622,14 +589,10 @@ void requests_on_replica_removed(struct server *s, struct group_state *gs)
     for (struct dlist_link *at = gs->route->replica_waits.first, *next; at != NULL; at = next) {
         struct request *r = CONTAINER_OF(at, struct request, replica_wait.link);
         next = at->next;
-        if (r->state == REQUEST_READ_INDEX) {
-            request_leave_state(s, r);
-            request_enter_state(s, r, REQUEST_WAITING);
-        } else if (r->state == REQUEST_AWAITING_ACKS) {
-            request_finish(s, r, NULL, ERROR_UNCERTAIN);
-        } else if (r->state == REQUEST_LEADER_TRANSFER) {
-            request_finish(s, r, NULL, ERROR_NOLEADER);
-        }
+        if (r->state == REQUEST_READ_INDEX)
+            request_wait_again(s, r);
+        else if (r->kind != FORWARD_META)
+            request_finish(s, r, NULL, r->kind == FORWARD_WAIT ? ERROR_UNCERTAIN : ERROR_NOLEADER);
     }
 }
 
@@ -645,10 +608,9 @@ bool request_target_is_deposed(const struct group_state *gs, const struct reques
 void requests_on_term_change(struct server *s, struct group_state *gs)
 {
     enum { GRACE_MS = 500, GRACE_ROUND_TRIPS = 3 };
-    uint64_t at = 0, id;
-    void *value;
-    while (hmap_next(&s->route->sent_requests, &at, &id, &value)) {
-        struct request *r = value;
+    struct request *r;
+
+    for (uint64_t at = 0; (r = hmap_next_value(&s->route->sent_requests, &at)) != NULL;) {
         if (r->group.v != gs->group.v || !request_target_is_deposed(gs, r)) continue;
         const uint64_t soon = s->now.ns + rtt_timeout_ns(GRACE_MS * NS_PER_MS, GRACE_ROUND_TRIPS,
                                                          peer_rtt_ns(s, r->destination.server));
@@ -680,7 +642,7 @@ static bool recheck_forwarded_read(struct server *s, struct group_state *gs, str
     const bool is_only_in_flight = r->queue->n_in_flight == 1;
     if (deposed && !is_only_in_flight) return false;
     if (is_only_in_flight && (deposed || !outage_has_recent_contact(s, r->destination.server)))
-        retry_lost_read(s, gs, r);
+        abandon_sent_request(s, gs, r);
     else
         set_request_timer(s, r);
     return true;
@@ -726,7 +688,8 @@ static bool postpone_timeout_if_server_busy(struct server *s, const struct group
 {
     enum { RECHECK_MS = 100, LAST_CONTACT_MS_MAX = 500 };
 
-    if (r->state == REQUEST_AWAITING_ACKS || r->state == REQUEST_DELAYING_ERROR) return false;
+    if (r->state == REQUEST_AWAITING_REPLICA && r->kind == FORWARD_WAIT) return false;
+    if (r->state == REQUEST_DELAYING_ERROR) return false;
     if (server_request_timed_out(s, r->deadline, gs->timeouts_postponed_until)) return false;
     if (r->state == REQUEST_SENT && request_target_is_deposed(gs, r)) {
         if (s->now.ns >= gs->timeouts_postponed_until.ns ||
@@ -750,7 +713,7 @@ static bool extend_deadline_if_progressing(const struct server *s, const struct 
 
     if (r->origin != FROM_CLIENT || r->queue == NULL || r->wait.hit_key_lock ||
         r->wait.keys_are_moving || r->replica_read.is_stale || r->wait.has_lock_wait ||
-        is_paxos_request(s, r) || group_state_is_leader(gs) ||
+        group_has_capability(s, r->group, CAPABILITY_SLOT_OWNERS) || group_state_is_leader(gs) ||
         (r->state != REQUEST_WAITING && r->state != REQUEST_SENT))
         return false;
     if (s->now.ns < r->deadline.ns || s->now.ns < r->created_at.ns + timeout_ns ||
@@ -803,8 +766,9 @@ void request_on_timer(struct server *s, struct request *r)
                            r->wait.keys_are_moving    ? ERROR_CLOSED
                            : r->wait.hit_key_lock     ? ERROR_CLAIMED
                            : r->replica_read.is_stale ? ERROR_STALE
-                           : is_paxos_request(s, r)   ? ERROR_NOQUORUM
-                                                      : ERROR_NOLEADER);
+                           : group_has_capability(s, r->group, CAPABILITY_SLOT_OWNERS)
+                               ? ERROR_NOQUORUM
+                               : ERROR_NOLEADER);
         return;
     case REQUEST_SENT:
         request_finish(s, r, NULL,
@@ -817,19 +781,20 @@ void request_on_timer(struct server *s, struct request *r)
         /* The request does not time out here. Its pending reply, which waits for a
          * majority to confirm the read, has a separate deadline. */
         return;
-    case REQUEST_READ_INDEX: request_finish(s, r, NULL, ERROR_NOQUORUM); return;
-    case REQUEST_AWAITING_ACKS:
-        request_finish_with_ack_count(s, r, shard_count_acked_replicas(gs->shard, &r->position));
+    case REQUEST_READ_INDEX:
+    case REQUEST_DELAYING_ERROR: request_finish(s, r, NULL, ERROR_NOQUORUM); return;
+    case REQUEST_AWAITING_REPLICA:
+        if (r->kind == FORWARD_WAIT)
+            request_finish_with_ack_count(s, r,
+                                          shard_count_acked_replicas(gs->shard, &r->position));
+        else if (r->kind == FORWARD_META)
+            request_finish_with_bytes(s, r, buf_bytes(&r->body));
+        else
+            request_finish(s, r, NULL, ERROR_NOLEADER);
         return;
-    case REQUEST_LEADER_TRANSFER: request_finish(s, r, NULL, ERROR_NOLEADER); return;
-    case REQUEST_AWAITING_APPLY: request_finish_with_bytes(s, r, buf_bytes(&r->body)); return;
     /* The request does not time out here. Its pending reply, which waits for an event
      * such as the commit, has a separate deadline. */
     case REQUEST_AWAITING_CONDITION: return;
-    case REQUEST_DELAYING_ERROR:
-        check(r->wait.delayed_error != ERROR_NONE);
-        request_finish(s, r, NULL, r->wait.delayed_error);
-        return;
     }
 }
 

@@ -39,6 +39,9 @@ void request_enter_state(struct server *s, struct request *r, enum request_state
 /* Removes the request from the lists of its current state. The caller must set a new
  * state or finish the request. */
 void request_leave_state(struct server *s, struct request *r);
+/* Moves the request from its current state, if any, to REQUEST_WAITING. Unlike request_requeue(),
+ * this function schedules no retry. */
+void request_wait_again(struct server *s, struct request *r);
 /* Makes the request wait in its queue again, and schedules a retry. */
 void request_requeue(struct server *s, struct request *r);
 /* Shortens the timeouts of the group's waiting requests if no leader is expected soon

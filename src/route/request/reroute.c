@@ -4,7 +4,6 @@
 
 #include "base/mutation.h"
 #include "base/text.h"
-#include "meta/reshard.h"
 #include "route/request/cutover.h"
 #include "route/request/request_queue.h"
 #include "route/request/request_wait.h"
@@ -43,7 +42,7 @@ void request_restart_lock_wait(struct server *s, struct request *r)
 
     if (d->header.dedup_id.len == 0) {
         ms = ms > waited_ms ? ms - waited_ms : 1;
-        const struct bytes left = {(const uint8_t *)text, format_i64(text, (int64_t)ms)};
+        const struct bytes left = format_i64_as_bytes(text, (int64_t)ms);
         forward_encode(&body, &d->header);
         buf_put_varint(&body, d->n_args[0]);
         for (uint32_t i = 0; i < d->n_args[0]; i++) {
@@ -273,11 +272,9 @@ void reroute_on_request_returned(struct server *s, struct request *r)
 static void wake_moved_lock_waiters(struct server *s, const struct group_state *gs)
 {
     struct buf moved = buf_new(s->mem);
-    uint64_t at = 0, resource_id;
-    void *value;
+    const struct wait_list *list;
 
-    while (hmap_next(&gs->route->wait_lists, &at, &resource_id, &value)) {
-        const struct wait_list *list = value;
+    for (uint64_t at = 0; (list = hmap_next_value(&gs->route->wait_lists, &at)) != NULL;) {
         for (const struct request_queue *q = list->first; q != NULL; q = q->list_next) {
             if (cutover_keys_have_moved(s, q->first_waiting))
                 buf_put(&moved, &q->first_waiting, sizeof(struct request *));

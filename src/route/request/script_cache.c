@@ -23,13 +23,12 @@ static void cache_script(struct server *s, struct bytes text)
     buf_free(&why);
 }
 
-static struct buf *begin_script_message(struct server *s, struct server_id to, uint8_t type,
-                                        size_t *start)
+static struct buf *begin_script_message(struct server *s, struct server_id to, uint8_t type)
 {
     const struct group_id none = {0};
     struct buf *body = s->meta.cluster.feature_level < SCRIPT_FEATURE
                            ? NULL
-                           : peer_message_begin(s, to, none, MESSAGE_SCRIPT, start);
+                           : peer_message_begin(s, to, none, MESSAGE_SCRIPT);
 
     if (body != NULL) buf_put_u8(body, type);
     return body;
@@ -38,13 +37,12 @@ static struct buf *begin_script_message(struct server *s, struct server_id to, u
 static void send_script_once(struct server *s, struct server_id to, const struct script *script)
 {
     const uint64_t key = hash64_seed(bytes_of_str(script->sha), peer_send_conn_id(s, to).v);
-    size_t start;
 
     if (hmap_find(&s->route->sent_scripts, key) != NULL) return;
-    struct buf *body = begin_script_message(s, to, SCRIPT_MESSAGE_ADD, &start);
+    struct buf *body = begin_script_message(s, to, SCRIPT_MESSAGE_ADD);
     if (body == NULL) return;
     buf_put(body, script->text.at, script->text.len);
-    peer_message_end(s, to, start);
+    peer_message_end(s, to);
     /* Limit the size of the table of scripts already sent. Clearing the table is safe,
      * because the scripts are then merely sent again. */
     if (s->route->sent_scripts.count == SENT_SCRIPTS_MAX) hmap_free(&s->route->sent_scripts);
@@ -99,12 +97,11 @@ void script_cache_broadcast_command(struct server *s, const struct command *comm
     if (command->id == COMMAND_SCRIPT_FLUSH) flush_script_cache(s);
     for (uint32_t i = 0; i < s->meta.n_servers; i++) {
         const struct server_id to = s->meta.servers[i]->id;
-        size_t start;
         if (to.v == s->identity.server.v) continue;
         if (loaded) send_script_once(s, to, last);
         if (command->id == COMMAND_SCRIPT_FLUSH &&
-            begin_script_message(s, to, SCRIPT_MESSAGE_FLUSH, &start) != NULL)
-            peer_message_end(s, to, start);
+            begin_script_message(s, to, SCRIPT_MESSAGE_FLUSH) != NULL)
+            peer_message_end(s, to);
     }
 }
 

@@ -24,15 +24,11 @@ static bool is_reshard_source(const struct reshard_origin *origin, struct group_
     return false;
 }
 
-static bool is_leaderless_mode(enum policy_mode mode)
-{
-    return !policy_has_capability(&(struct policy){.mode = mode}, CAPABILITY_LEADER);
-}
-
 /* Returns whether the destination must confirm positions in `group` as one of its sources (P4). */
 static bool is_source_with_log(const struct reshard_origin *origin, struct group_id group)
 {
-    return !is_leaderless_mode(origin->source_mode) && is_reshard_source(origin, group);
+    return policy_mode_has(origin->source_mode, CAPABILITY_LEADER) &&
+           is_reshard_source(origin, group);
 }
 
 /* Returns the mode of the shard `group` if a logical resharding has replaced it, or else 0. */

@@ -2,6 +2,7 @@
 /* Runs tasks, which are commands that need several requests or must wait. See task.h. */
 #include "route/request/task.h"
 
+#include "route/request/request_wait.h"
 #include "route/request/reroute.h"
 #include "route/request/task_compute.h"
 
@@ -32,6 +33,8 @@ static struct task *alloc_task(struct server *s, const struct task_kind *kind,
     struct task *t = mem_alloc_zeroed(s->mem, kind->size);
 
     t->kind = kind;
+    t->step_fn = kind->step;
+    t->on_timeout = kind->on_timeout;
     t->reply = reply;
     t->resp = resp;
     t->result_buf = t->args_buf = buf_new(s->mem);
@@ -42,6 +45,17 @@ void *task_new(struct server *s, struct client_ctx *c, const struct task_kind *k
 {
     c->awaits_command = true;
     return alloc_task(s, kind, pending_reply_reserve(c), c->resp);
+}
+
+struct task *task_new_wait(struct server *s, struct client_ctx *c, task_step_fn *step,
+                           task_timeout_fn *on_timeout)
+{
+    static const struct task_kind wait = {.size = sizeof(struct task)};
+    struct task *t = task_new(s, c, &wait);
+
+    t->step_fn = step;
+    t->on_timeout = on_timeout;
+    return t;
 }
 
 void *task_new_for_request(struct server *s, const struct request *r, const struct task_kind *kind)
@@ -82,13 +96,8 @@ static void task_free(struct server *s, struct task *t)
  * ends UNCERTAIN only if it writes. */
 static bool is_uncertain_write(const struct task *t)
 {
-    const struct pending_reply *a = t->reply;
-    const enum error_code failure = t->failure;
-    const struct command *command = a->client_ctx->last_command;
-    const struct bytes reply = buf_bytes(&a->bytes);
-    const bool uncertain = failure == ERROR_UNCERTAIN || failure == ERROR_UNCERTAIN_LATE ||
-                           error_matches_reply(ERROR_UNCERTAIN, reply) ||
-                           error_matches_reply(ERROR_UNCERTAIN_LATE, reply);
+    const struct command *command = t->reply->client_ctx->last_command;
+    const bool uncertain = result_is_uncertain(t->failure, buf_bytes(&t->reply->bytes));
 
     if (!uncertain || t->is_rerouted) return uncertain;
     return command != NULL && ((command->flags & CF_WRITE) != 0 || command->id == COMMAND_EXEC);
@@ -140,16 +149,16 @@ static bool run_task_step(struct server *s, struct task *t)
         /* The client has disconnected, so end the task. The error code is arbitrary,
          * because no reply is sent. */
         (void)task_fail(t, ERROR_NOLEADER);
-    } else if (!(t->has_large_input ? task_step_in_coroutine(s, t) : t->kind->step(s, t))) {
+    } else if (!(t->has_large_input ? task_step_in_coroutine(s, t) : t->step_fn(s, t))) {
         if (t->state == TASK_SUSPENDED || t->state == TASK_RUNNABLE) return true;
         if (t->state == TASK_NEW) set_task_state(s, t, TASK_POLLING);
         if (t->deadline.ns == 0 ||
             !server_request_timed_out(s, t->deadline, s->timeouts_postponed_until))
             return true;
-        if (t->kind->on_timeout != NULL)
-            t->kind->on_timeout(s, t);
-        else
-            reply_error(&(struct reply){&t->reply->bytes, t->resp}, t->kind->timeout_error);
+        if (t->on_timeout != NULL)
+            t->on_timeout(s, t);
+        else if (t->kind->timeout_error != NULL)
+            reply_error(TASK_REPLY(t), t->kind->timeout_error);
     }
     finish_task(s, t);
     return false;
@@ -217,12 +226,10 @@ void task_on_request_result(struct server *s, const struct request *r,
                                           .routed_meta_version = r->routed_meta_version,
                                           .meta_index = r->replica_wait.meta_index,
                                           .deadline = r->deadline};
-    t->result_buf.len = 0;
     if (error == ERROR_NONE) {
-        const struct forward_position *p = &reply->position;
-        buf_put(&t->result_buf, reply->bytes.at, reply->bytes.len);
+        buf_set(&t->result_buf, reply->bytes);
         t->last_result.bytes = buf_bytes(&t->result_buf);
-        t->last_result.seen = (struct shard_position){p->index, p->term, p->is_committed};
+        t->last_result.seen = position_from_wire(&reply->position);
     }
     set_task_state(s, t, TASK_RUNNABLE);
 }

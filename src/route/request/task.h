@@ -26,7 +26,8 @@
  *     task_start(s, task_new(s, client_ctx, &count));
  *
  * A step that returns false without submitting a request is repeated in each event loop iteration.
- * This lets a task poll for a change in the server's state, such as the cluster metadata.
+ * This lets a task poll for a change in the server's state, such as the cluster metadata. A task
+ * that only waits like this needs no kind of its own: see task_new_wait().
  *
  *   T1  A task ends exactly once: when a step returns true, at its deadline, or when its
  *       client has disconnected and no request is in flight. Then `cleanup` is called,
@@ -43,6 +44,11 @@
 
 struct task;
 
+/* Does a limited amount of work. Returns true when the task is done and has written its reply. */
+typedef bool task_step_fn(struct server *s, struct task *t);
+/* Called at the task's deadline. Writes a reply from what is known so far. */
+typedef void task_timeout_fn(struct server *s, struct task *t);
+
 struct task_kind {
     /* Number of bytes to allocate for a task of this kind: the size of the struct that
      * has struct task as its first member. */
@@ -53,12 +59,10 @@ struct task_kind {
      * iteration, so that a long scan does not block the loop (T3 at the top of this
      * file). */
     bool scans_keys;
-    /* Does a limited amount of work. Returns true when the task is done and has written
-     * its reply. */
-    bool (*step)(struct server *s, struct task *t);
-    /* Called at the task's deadline. Writes a reply from what is known so far. */
-    void (*on_timeout)(struct server *s, struct task *t);
-    /* The error reply at the deadline, if on_timeout is NULL. */
+    task_step_fn *step;
+    task_timeout_fn *on_timeout;
+    /* The error reply at the deadline, if on_timeout is NULL. If both are NULL, the reply that is
+     * written so far is sent. */
     const char *timeout_error;
     /* Frees the task's resources. May be NULL. */
     void (*cleanup)(struct server *s, struct task *t);
@@ -82,6 +86,9 @@ struct task_result {
 
 struct task {
     const struct task_kind *kind;
+    task_step_fn *step_fn;
+    task_timeout_fn *on_timeout;
+    uint64_t step_state; /* A number that the step function keeps between its calls. */
     /* The command's reply. reply->client_ctx is NULL once the client has disconnected. */
     struct pending_reply *reply;
     uint8_t resp;
@@ -109,6 +116,9 @@ struct task {
 /* Returns a new zeroed task of `kind`. Reserves the place of the reply and pauses the
  * client until the task ends. */
 void *task_new(struct server *s, struct client_ctx *c, const struct task_kind *kind);
+/* Works like task_new() for a plain wait: a task that owns nothing and ends with its client. */
+struct task *task_new_wait(struct server *s, struct client_ctx *c, task_step_fn *step,
+                           task_timeout_fn *on_timeout);
 /* Returns a new zeroed task of `kind` that takes over the reply of the client's request `r`, whose
  * keys have moved to several shards (M3 in reroute.h). */
 void *task_new_for_request(struct server *s, const struct request *r, const struct task_kind *kind);

@@ -48,7 +48,7 @@ static void run_step(void *arg)
     struct task_step *step = arg;
 
     coroutine_set_suspendable(step->coroutine, false);
-    step->result = step->task->kind->step(step->server, step->task);
+    step->result = step->task->step_fn(step->server, step->task);
 }
 
 static void free_step(struct server *s, struct task *t)

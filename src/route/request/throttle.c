@@ -3,6 +3,7 @@
  * the terms and the rules T1 to T9. */
 #include "route/request/throttle.h"
 
+#include "base/minmax.h"
 #include "base/mutation.h"
 #include "route/request/request_queue.h"
 #include "route/route.h"
@@ -57,9 +58,7 @@ static uint64_t draining_bytes(const struct server *s)
 
 static uint64_t engine_bytes(const struct server *s)
 {
-    const uint64_t eighth = throttle_limit_fraction(s, 8);
-
-    return s->engine.memory_bytes < eighth ? s->engine.memory_bytes : eighth;
+    return min_u64(s->engine.memory_bytes, throttle_limit_fraction(s, 8));
 }
 
 static bool exceeds_three_quarters(const struct server *s, uint64_t more_bytes)

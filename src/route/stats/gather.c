@@ -3,6 +3,7 @@
  * defines the terms. */
 #include <stdlib.h>
 
+#include "base/sort.h"
 #include "route/outage.h"
 #include "route/request/task.h"
 #include "route/route.h"
@@ -73,16 +74,15 @@ static void send_report_request(struct server *s, const struct gather *g, struct
                                    .keyspace = g->keyspace,
                                    .records = records};
     const struct peer *p = peer_find(s, part->server);
-    size_t start;
     struct buf *body = peer_message_begin(s, part->server, (struct group_id){META_GROUP},
-                                          MESSAGE_REPORT, &start);
+                                          MESSAGE_REPORT);
 
     if (body == NULL) {
         part->state = PART_LOST;
         return;
     }
     report_encode(body, &request);
-    peer_message_end(s, part->server, start);
+    peer_message_end(s, part->server);
     part->incarnation = p->incarnation;
     part->deadline.ns = s->now.ns + report_timeout_ns(s, g, p);
 }
@@ -95,13 +95,12 @@ static void send_report_requests(struct server *s, struct gather *g, struct byte
 
     g->has_started = true;
     g->id = prng_next(&s->prng);
-    g->parts = mem_alloc_zeroed(s->mem, (m->n_servers + 1) * sizeof *g->parts);
+    const uint32_t n_parts = m->n_servers + (meta_server(m, s->identity.server) == NULL);
+    g->parts = mem_alloc_zeroed(s->mem, n_parts * sizeof *g->parts);
     g->parts[g->n_parts++].server = s->identity.server;
     for (uint32_t i = 0; i < m->n_servers; i++)
         if (m->servers[i]->id.v != s->identity.server.v)
             g->parts[g->n_parts++].server = m->servers[i]->id;
-    g->parts = mem_resize(s->mem, g->parts, (m->n_servers + 1) * sizeof *g->parts,
-                          g->n_parts * sizeof *g->parts);
     for (uint32_t i = 0; i < g->n_parts; i++) {
         g->parts[i].state = PART_REQUESTED;
         g->parts[i].body = g->parts[i].records = buf_new(s->mem);
@@ -139,39 +138,17 @@ struct gather *gather_start_with_records(struct server *s, enum report_kind kind
 
 /* ---- receiving reports ---- */
 
-static struct gather_part *find_server_report(const struct gather *g, struct server_id id)
+struct gather_part *gather_find_part(const struct gather *g, struct server_id id)
 {
-    uint32_t lo = 1, hi = g->n_parts;
-
-    if (g->n_parts > 0 && g->parts[0].server.v == id.v) return &g->parts[0];
-    while (lo < hi) {
-        const uint32_t mid = lo + (hi - lo) / 2;
-        if (g->parts[mid].server.v < id.v)
-            lo = mid + 1;
-        else
-            hi = mid;
-    }
-    return lo < g->n_parts && g->parts[lo].server.v == id.v ? &g->parts[lo] : NULL;
-}
-
-const struct gather_part *gather_find_part(const struct gather *g, struct server_id id)
-{
-    return find_server_report(g, id);
+    if (g->n_parts == 0) return NULL;
+    if (g->parts[0].server.v == id.v) return &g->parts[0];
+    return bsearch(&id, g->parts + 1, g->n_parts - 1, sizeof *g->parts, sort_compare_u32);
 }
 
 const struct report_row *gather_find_row(const struct gather_part *part, struct group_id group)
 {
-    if (part == NULL) return NULL;
-    uint32_t lo = 0, hi = part->n_rows;
-
-    while (lo < hi) {
-        const uint32_t mid = lo + (hi - lo) / 2;
-        if (part->rows[mid].group.v < group.v)
-            lo = mid + 1;
-        else
-            hi = mid;
-    }
-    return lo < part->n_rows && part->rows[lo].group.v == group.v ? &part->rows[lo] : NULL;
+    if (part == NULL || part->n_rows == 0) return NULL;
+    return bsearch(&group, part->rows, part->n_rows, sizeof *part->rows, sort_compare_u32);
 }
 
 uint32_t gather_next_part_with_group(const struct gather *g, struct group_id group, uint32_t from)
@@ -195,13 +172,6 @@ uint32_t gather_next_part_with_group(const struct gather *g, struct group_id gro
     return found ? (uint32_t)g->row_index[lo] : g->n_parts;
 }
 
-static int compare_row_index_entries(const void *a, const void *b)
-{
-    const uint64_t x = *(const uint64_t *)a, y = *(const uint64_t *)b;
-
-    return (x > y) - (x < y);
-}
-
 /* Builds g->row_index. With few servers, searching each report is faster than sorting. */
 static void build_row_index(struct server *s, struct gather *g)
 {
@@ -215,7 +185,7 @@ static void build_row_index(struct server *s, struct gather *g)
     for (uint32_t i = 0; i < g->n_parts; i++)
         for (uint32_t k = 0; k < g->parts[i].n_rows; k++)
             g->row_index[g->row_index_len++] = (uint64_t)g->parts[i].rows[k].group.v << 32 | i;
-    qsort(g->row_index, n, sizeof *g->row_index, compare_row_index_entries);
+    qsort(g->row_index, n, sizeof *g->row_index, sort_compare_u64);
 }
 
 static void store_report_rows(struct server *s, struct gather_part *part, struct report r)
@@ -225,7 +195,7 @@ static void store_report_rows(struct server *s, struct gather_part *part, struct
     r.rows = cursor_of(buf_bytes(&part->body));
     part->state = PART_RECEIVED;
     part->n_rows = r.n_rows;
-    if (r.n_rows > 0) part->rows = mem_alloc(s->mem, r.n_rows * sizeof *part->rows);
+    part->rows = mem_alloc(s->mem, r.n_rows * sizeof *part->rows);
     for (uint32_t i = 0; i < r.n_rows; i++)
         report_next_row(&r, &part->rows[i]);
 }
@@ -237,7 +207,7 @@ void gather_on_report(struct server *s, struct server_id from, const struct repo
 
     while (g != NULL && (!g->has_started || g->id != r->id))
         g = g->next;
-    struct gather_part *part = g == NULL ? NULL : find_server_report(g, from);
+    struct gather_part *part = g == NULL ? NULL : gather_find_part(g, from);
     /* Ignore the reply to an earlier request. */
     if (part == NULL || (g->kind == REPORT_GET_DIGESTS) != is_about_digests) return;
     /* The report arrived too late. */

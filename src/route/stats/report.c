@@ -11,7 +11,6 @@
 #include "context/users.h"
 #include "peer/clock_sync.h"
 #include "route/outage.h"
-#include "route/request/request_eval.h"
 #include "route/route.h"
 #include "shard/evict/limit.h"
 #include "shard/mirror/mirror_apply.h"
@@ -37,7 +36,7 @@ struct replica_digest {
 struct digest_job {
     uint32_t keyspace;
     struct replica_digest *replicas;
-    uint32_t n, cap;
+    uint32_t n;
     struct instant deadline;
     /* The server that requested these hashes of replica data (digests). Not set if this
      * server computes them for its own clients (gather.c). */
@@ -284,7 +283,7 @@ uint32_t report_local_replicas(struct server *s, uint32_t keyspace, struct repor
     struct local_replicas local = list_local_replicas(s, keyspace);
     const uint32_t n = local.n;
 
-    *rows = n == 0 ? NULL : mem_alloc(s->mem, n * sizeof **rows);
+    *rows = mem_alloc(s->mem, n * sizeof **rows);
     for (uint32_t i = 0; i < n; i++) {
         const struct group_state *gs = local.at[i];
         const struct meta_shard *shard = meta_shard(&s->meta, gs->group);
@@ -331,8 +330,7 @@ struct digest_job *digest_job_start(struct server *s, uint32_t keyspace)
 
     d->keyspace = keyspace;
     d->deadline.ns = s->now.ns + DIGESTS_WAIT_MS * NS_PER_MS;
-    d->cap = local.n;
-    if (d->cap > 0) d->replicas = mem_alloc_zeroed(s->mem, d->cap * sizeof *d->replicas);
+    d->replicas = mem_alloc(s->mem, local.n * sizeof *d->replicas);
     for (uint32_t i = 0; i < local.n; i++) {
         struct group_state *gs = local.at[i];
         d->replicas[d->n++] = (struct replica_digest){.group = gs->group,
@@ -376,7 +374,7 @@ uint32_t digest_job_get_rows(struct server *s, const struct digest_job *d, struc
 
     for (uint32_t i = 0; i < d->n; i++)
         cap += d->replicas[i].is_computed;
-    *rows = cap == 0 ? NULL : mem_alloc(s->mem, cap * sizeof **rows);
+    *rows = mem_alloc(s->mem, cap * sizeof **rows);
     for (uint32_t i = 0; n < cap; i++)
         if (d->replicas[i].is_computed) (*rows)[n++] = d->replicas[i].row;
     return n;
@@ -384,7 +382,7 @@ uint32_t digest_job_get_rows(struct server *s, const struct digest_job *d, struc
 
 void digest_job_free(struct server *s, struct digest_job *d)
 {
-    mem_free(s->mem, d->replicas, d->cap * sizeof *d->replicas);
+    mem_free(s->mem, d->replicas, d->n * sizeof *d->replicas);
     mem_free(s->mem, d, sizeof *d);
 }
 
@@ -393,15 +391,13 @@ void digest_job_free(struct server *s, struct digest_job *d)
 bool report_send(struct server *s, struct server_id to, const struct report *head,
                  const struct report_row *rows)
 {
-    size_t start;
-    struct buf *body = peer_message_begin(s, to, (struct group_id){META_GROUP}, MESSAGE_REPORT,
-                                          &start);
+    struct buf *body = peer_message_begin(s, to, (struct group_id){META_GROUP}, MESSAGE_REPORT);
 
     if (body == NULL) return false;
     report_encode(body, head);
     for (uint32_t i = 0; i < head->n_rows; i++)
         report_put_row(body, head->kind, &rows[i]);
-    peer_message_end(s, to, start);
+    peer_message_end(s, to);
     return true;
 }
 

@@ -103,7 +103,7 @@ enum gather_part_state {
 
 /* The report that is expected or was received from one server. */
 struct gather_part {
-    struct server_id server;
+    struct server_id server; /* Must be first, for sort_compare_u32(). */
     enum gather_part_state state;
     /* The run of the other server's process (incarnation) to which the request for the
      * report was sent. */
@@ -180,7 +180,7 @@ void gather_release(struct server *s, struct gather *g);
 /* Stores the report `r` from server `from` in the struct gather that requested it. */
 void gather_on_report(struct server *s, struct server_id from, const struct report *r);
 /* Returns the report of server `id` in `g`, or NULL if `g` does not include that server. */
-const struct gather_part *gather_find_part(const struct gather *g, struct server_id id);
+struct gather_part *gather_find_part(const struct gather *g, struct server_id id);
 /* Returns the entry for the replica of `group` in one server's report (`part`). Returns
  * NULL if there is no such entry or `part` is NULL. */
 const struct report_row *gather_find_row(const struct gather_part *part, struct group_id group);

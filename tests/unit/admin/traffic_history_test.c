@@ -60,7 +60,7 @@ bool gather_is_complete(struct server *s, const struct gather *g)
     return true;
 }
 
-const struct gather_part *gather_find_part(const struct gather *g, struct server_id id)
+struct gather_part *gather_find_part(const struct gather *g, struct server_id id)
 {
     return &g->parts[id.v - 1];
 }

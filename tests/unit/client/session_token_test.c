@@ -73,9 +73,10 @@ enum shard_position_state shard_position_in_wal(const struct shard *s,
     return shard_check_position(s, p);
 }
 
-void *task_new(struct server *s, struct client_ctx *c, const struct task_kind *kind)
+struct task *task_new_wait(struct server *s, struct client_ctx *c, task_step_fn *step,
+                           task_timeout_fn *on_timeout)
 {
-    (void)s, (void)c, (void)kind;
+    (void)s, (void)c, (void)step, (void)on_timeout;
     fail_msg("no position awaits the log");
     return NULL;
 }

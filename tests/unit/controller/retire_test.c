@@ -588,21 +588,19 @@ void idle_heartbeat_remove_group(struct server *s, struct group_state *gs)
 }
 
 struct buf *peer_message_begin(struct server *s, struct server_id to, struct group_id group,
-                               enum message_kind kind, size_t *start)
+                               enum message_kind kind)
 {
     (void)s;
     (void)to;
     (void)group;
     (void)kind;
-    (void)start;
     return NULL;
 }
 
-void peer_message_end(struct server *s, struct server_id to, size_t start)
+void peer_message_end(struct server *s, struct server_id to)
 {
     (void)s;
     (void)to;
-    (void)start;
 }
 
 static void job_done(struct group_state *gs, int error)

@@ -202,19 +202,16 @@ void reply_flow_end_iteration(struct server *s)
 }
 
 /* No command of these tests has keys in several shards. */
-bool request_find_shard(struct server *s, uint8_t database, const struct command *command,
-                        const struct bytes *args, uint32_t n_args, struct group_state **gs,
-                        const struct meta_keyspace **keyspace, enum error_code *error)
+struct command_route request_find_shard(struct server *s, uint8_t database,
+                                        const struct command *command, const struct bytes *args,
+                                        uint32_t n_args)
 {
     (void)s;
     (void)database;
     (void)command;
     (void)args;
     (void)n_args;
-    *gs = NULL;
-    *keyspace = NULL;
-    *error = ERROR_NOLEADER;
-    return false;
+    return (struct command_route){.error = ERROR_NOLEADER};
 }
 
 void wait_lists_fail_all(struct server *s, struct group_state *gs)

@@ -39,23 +39,20 @@ enum mode_column meta_shard_column(const struct meta *m, const struct meta_shard
     return COLUMN_LOG;
 }
 
-bool request_find_shard(struct server *s, uint8_t database, const struct command *command,
-                        const struct bytes *args, uint32_t n_args, struct group_state **gs,
-                        const struct meta_keyspace **keyspace, enum error_code *error)
+struct command_route request_find_shard(struct server *s, uint8_t database,
+                                        const struct command *command, const struct bytes *args,
+                                        uint32_t n_args)
 {
     const uint32_t first = command_next_key(command, 0, args, n_args);
     uint32_t at = first;
 
-    (void)gs;
-    (void)keyspace;
-    *error = ERROR_NONE;
     while (at != 0) {
         if (meta_shard_for_key(&s->meta, database, args[at]) !=
             meta_shard_for_key(&s->meta, database, args[first]))
-            *error = ERROR_CROSSSLOT;
+            return (struct command_route){.error = ERROR_CROSSSLOT};
         at = command_next_key(command, at, args, n_args);
     }
-    return *error == ERROR_NONE;
+    return (struct command_route){.error = ERROR_NONE};
 }
 
 struct shard_position client_seen_position(const struct client_ctx *c, struct group_id group)

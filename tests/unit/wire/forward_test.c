@@ -67,10 +67,10 @@ static void forwarded_request_round_trips(void **state)
     assert_int_equal(again.resp_version, f.resp_version);
     assert_int_equal(again.database, 15);
 
-    forward_next_watch(&f, &w);
+    assert_true(forward_get_watch(&f.watches, &w));
     assert_true(bytes_equal(w.key, BYTES_OF("w1")));
     assert_int_equal(w.last_change.v, 11);
-    forward_next_watch(&f, &w);
+    assert_true(forward_get_watch(&f.watches, &w));
     assert_int_equal(w.key.len, 0);
     assert_true(w.last_change.v == UINT64_MAX);
     assert_int_equal(cursor_remaining(&f.watches), 0);

@@ -185,20 +185,19 @@ struct peer *peer_find(const struct server *s, struct server_id id)
 }
 
 struct buf *peer_message_begin(struct server *s, struct server_id to, struct group_id group,
-                               enum message_kind kind, size_t *start)
+                               enum message_kind kind)
 {
     (void)s;
     assert_int_equal(group.v, META_GROUP);
     assert_int_equal(kind, MESSAGE_REPORT);
-    *start = fixture->batch.len = 0;
+    fixture->batch.len = 0;
     return fixture->peers[to.v - 1].send_conn == NULL ? NULL : &fixture->batch;
 }
 
-void peer_message_end(struct server *s, struct server_id to, size_t start)
+void peer_message_end(struct server *s, struct server_id to)
 {
     (void)s;
     (void)to;
-    assert_int_equal(start, 0);
     assert_true(report_decode(buf_bytes(&fixture->batch), &fixture->last_query));
     fixture->n_queries++;
 }

@@ -2,7 +2,7 @@
 """Each way to delete everything has its keys: those of `default`, of one keyspace, or all."""
 import pytest
 
-from cluster import Cluster
+from cluster import Cluster, wait_until
 from wire import Error
 
 
@@ -63,3 +63,26 @@ def test_what_is_not_understood_deletes_nothing(cluster, words, code):
     reply = cluster[0].ask(*words)
     assert isinstance(reply, Error) and reply.code == code, reply
     assert left(cluster[1]) == [KEYS] * 3
+
+
+def test_flushall_names_an_ack_that_one_server_cannot_satisfy():
+    with Cluster(1) as made:
+        assert made[0].ask("KEYSPACE", "CREATE", "cache", "MODE", "primary", "ACK", "1") == "OK"
+        assert made[0].ask("SET", "plain", "v") == "OK"
+        reply = made[0].ask("FLUSHALL")
+        assert isinstance(reply, Error) and reply.code == "UNCERTAIN", reply
+        assert "stopped at keyspace 'cache'" in str(reply) and "ACK 1 needs more" in str(reply)
+        assert made[0].ask("GET", "plain") is None
+        assert made[0].ask("KEYSPACE", "ALTER", "cache", "ACK", "async") == "OK"
+        made.wait_ready()
+        assert made[0].ask("FLUSHALL") == "OK"
+
+
+def test_flushall_quotes_the_error_of_the_shard_that_stopped_it():
+    with Cluster(3) as made:
+        assert made[0].ask("KEYSPACE", "CREATE", "cache", "MODE", "primary", "ACK", "2") == "OK"
+        made.wait_ready()
+        made.followers("cache")[0].kill9()
+        wait_until(lambda: str(made.any_running().ask("FLUSHALL")).endswith(
+            "keyspace 'cache', and some keys may have been deleted: "
+            "NOQUORUM too few replicas of this shard are reachable"), within_s=40)

@@ -28,6 +28,8 @@
  *
  * A flush continues if its client disconnects. The other commands stop. */
 
+#include <string.h>
+
 #include "base/hash.h"
 #include "base/minmax.h"
 #include "base/mutation.h"
@@ -676,18 +678,44 @@ static enum fanout_kind fanout_kind_of_command(enum command_id command)
 
 /* ---- task steps ---- */
 
-/* Ends the command and returns true if the last request failed. A flush then reports
- * UNCERTAIN if earlier requests have already deleted keys. */
-static bool finish_if_request_failed(struct fanout *f)
+/* Ends a flush whose earlier requests have deleted keys. The error has the first clause of the
+ * shard's error as its reason, because the rest would claim that nothing was applied. */
+static bool fail_partial_flush(struct server *s, struct fanout *f, struct bytes shard_error)
+{
+    const struct meta_shard *shard = meta_shard(&s->meta, f->shards[f->shard_index].group);
+    const struct meta_keyspace *k = meta_keyspace(&s->meta, f->shards[f->shard_index].keyspace);
+    char text[ERROR_FORMAT_MAX];
+    size_t len = 0;
+
+    keyspace_error_format(ERROR_FLUSH_PARTLY, NULL, k, text);
+    while (len < shard_error.len && strchr(";\r", shard_error.at[len]) == NULL)
+        len++;
+    if (shard != NULL && policy_replies_before_commit(&k->policy) && k->policy.ack != ACK_ALL &&
+        k->policy.ack >= shard->n_voters + shard->n_learners)
+        reply_errorf(TASK_REPLY(&f->task),
+                     "%s: ACK %u needs more followers than the keyspace has; add servers, or lower "
+                     "ACK with KEYSPACE ALTER",
+                     text, k->policy.ack);
+    else
+        reply_errorf(TASK_REPLY(&f->task), "%s: %.*s", text, (int)len,
+                     (const char *)shard_error.at);
+    if (f->task.reply->client_ctx != NULL) client_record_uncertain_write(f->task.reply->client_ctx);
+    return true;
+}
+
+/* Ends the command and returns true if the last request failed. */
+static bool finish_if_request_failed(struct server *s, struct fanout *f)
 {
     const struct task_result *last = &f->task.last_result;
     const bool error = last->bytes.len > 0 && last->bytes.at[0] == '-';
+    const enum error_code failure = last->outcome == ERROR_NONE ? ERROR_NOLEADER : last->outcome;
 
     if (last->outcome == ERROR_NONE && !error && last->bytes.len > 0) return false;
     if (f->kind == FANOUT_FLUSH && f->task.n_requests > 1)
-        return task_fail(&f->task, ERROR_UNCERTAIN);
-    if (error) return task_reply_with_last_result(&f->task);
-    return task_fail(&f->task, last->outcome == ERROR_NONE ? ERROR_NOLEADER : last->outcome);
+        return fail_partial_flush(s, f,
+                                  error ? (struct bytes){last->bytes.at + 1, last->bytes.len - 1}
+                                        : bytes_of_str(error_by_code(failure)->text));
+    return error ? task_reply_with_last_result(&f->task) : task_fail(&f->task, failure);
 }
 
 /* Continues FLUSHALL or FLUSHDB after a shard has replied. A MODE multi shard is emptied
@@ -763,7 +791,7 @@ static bool fanout_step(struct server *s, struct task *t)
     if (t->reply->client_ctx != NULL && t->last_result.outcome == ERROR_NONE)
         client_record_position(t->reply->client_ctx, t->last_result.group, &t->last_result.seen,
                                f->kind == FANOUT_FLUSH);
-    if (finish_if_request_failed(f)) return true;
+    if (finish_if_request_failed(s, f)) return true;
     switch (f->kind) {
     case FANOUT_SCAN:
     case FANOUT_KEYS:

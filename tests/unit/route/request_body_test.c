@@ -125,6 +125,7 @@ static bool step(void)
     assert_true(fixture.n_key_checks - n_checks <= ARGS_PER_STEP);
     if (at != NULL) assert_true(r->decoded->rest.at - at <= ARGS_PER_STEP * (KEY_BYTES + 9));
     request_retain_body(r, REQUEST_WAITING);
+    fixture.s.stats.iterations++;
     return is_prepared;
 }
 

@@ -45,10 +45,10 @@ struct object_backend {
     void (*set_cache)(struct object_store *s, const char *dir); /* May be NULL. */
     void (*prefetch)(struct object_store *s, const char *name); /* May be NULL. */
     void *(*begin)(struct object_store *s, const char *name);
-    bool (*append)(struct object_store *s, void *upload, struct bytes bytes);
-    enum object_result (*flush)(struct object_store *s, void *upload); /* May be NULL. */
-    enum object_result (*finish)(struct object_store *s, void *upload);
-    void (*release)(struct object_store *s, void *upload);
+    bool (*append)(void *upload, struct bytes bytes);
+    enum object_result (*flush)(void *upload); /* May be NULL. */
+    enum object_result (*finish)(void *upload);
+    void (*release)(void *upload);
     /* NULL if finish() leaves no work in the background. */
     enum object_result (*poll)(struct object_store *s, uint32_t wait_ms, uint32_t *n_pending);
 };

@@ -21,6 +21,7 @@
 enum { READ_BYTES = 1 << 20 };
 
 struct file_upload {
+    struct object_store *store;
     int fd; /* -1 if another writer of the same name is active. */
     bool is_published;
     char name[OBJECT_NAME_MAX], path[PATH_MAX], partial_path[PATH_MAX];
@@ -236,16 +237,16 @@ static bool create_partial_file(struct object_store *s, struct file_upload *u)
     return true;
 }
 
-static void directory_release(struct object_store *s, void *upload)
+static void directory_release(void *upload)
 {
     struct file_upload *u = upload;
 
     if (u->fd >= 0 && !u->is_published) {
         unlink(u->partial_path);
-        remove_empty_parents(s, u->name);
+        remove_empty_parents(u->store, u->name);
     }
     if (u->fd >= 0) close(u->fd);
-    mem_free(s->mem, u, sizeof *u);
+    mem_free(u->store->mem, u, sizeof *u);
 }
 
 static void *directory_begin(struct object_store *s, const char *name)
@@ -253,25 +254,27 @@ static void *directory_begin(struct object_store *s, const char *name)
     struct file_upload *u = mem_alloc_zeroed(s->mem, sizeof *u);
 
     check(!is_partial_name(name));
+    u->store = s;
     u->fd = -1;
     snprintf(u->name, sizeof u->name, "%s", name);
     format_path(s, name, "", u->path);
     format_path(s, name, PARTIAL_SUFFIX, u->partial_path);
     if (create_partial_file(s, u)) return u;
-    directory_release(s, u);
+    directory_release(u);
     return NULL;
 }
 
-static bool directory_append(struct object_store *s, void *upload, struct bytes bytes)
+static bool directory_append(void *upload, struct bytes bytes)
 {
     const struct file_upload *u = upload;
 
-    return u->fd < 0 || write_fully(u->fd, bytes) || fail_with_errno(s, "write to", u->path);
+    return u->fd < 0 || write_fully(u->fd, bytes) || fail_with_errno(u->store, "write to", u->path);
 }
 
-static enum object_result directory_flush(struct object_store *s, void *upload)
+static enum object_result directory_flush(void *upload)
 {
     struct file_upload *u = upload;
+    struct object_store *s = u->store;
 
     if (u->fd < 0)
         return object_fail(s, OBJECT_EXISTS, u->name, "is being written by another process");

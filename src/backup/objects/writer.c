@@ -16,8 +16,10 @@ struct object_writer {
 };
 
 static struct object_writer *open_writer(struct object_store *s, const char *name,
-                                         enum object_encoding encoding, const struct frame_key *key)
+                                         enum object_encoding encoding, uint32_t key_age)
 {
+    check(key_age == 0 || key_age < s->ring.n);
+    const struct frame_key *key = s->ring.n > 0 ? &s->ring.keys[key_age] : NULL;
     object_check_name(name);
     check(encoding == OBJECT_FRAMED || (encoding == OBJECT_PLAIN && key == NULL));
     void *upload = s->backend->begin(s, name);
@@ -35,22 +37,16 @@ static struct object_writer *open_writer(struct object_store *s, const char *nam
     return w;
 }
 
-static const struct frame_key *find_key(const struct object_store *s, uint32_t age)
-{
-    check(age == 0 || age < s->ring.n);
-    return s->ring.n > 0 ? &s->ring.keys[age] : NULL;
-}
-
 struct object_writer *object_writer_open(struct object_store *s, const char *name,
                                          enum object_encoding encoding)
 {
-    return open_writer(s, name, encoding, find_key(s, 0));
+    return open_writer(s, name, encoding, 0);
 }
 
 struct object_writer *object_writer_open_with_key(struct object_store *s, const char *name,
                                                   uint32_t key_age)
 {
-    return open_writer(s, name, OBJECT_FRAMED, find_key(s, key_age));
+    return open_writer(s, name, OBJECT_FRAMED, key_age);
 }
 
 /* Passes the buffered bytes to the backend. */
@@ -61,7 +57,7 @@ static bool emit_frame(struct object_writer *w, bool is_last)
         object_frame_encode(&w->codec, w->n_frames++, buf_bytes(&w->content), is_last, &w->encoded);
     const struct bytes bytes = buf_bytes(w->is_framed ? &w->encoded : &w->content);
 
-    w->has_failed = !w->store->backend->append(w->store, w->upload, bytes);
+    w->has_failed = !w->store->backend->append(w->upload, bytes);
     w->content.len = w->encoded.len = 0;
     return !w->has_failed;
 }
@@ -84,7 +80,7 @@ enum object_result object_writer_flush(struct object_writer *w)
     if (!object_store_can_flush(w->store)) return OBJECT_OK;
     if (!emit_frame(w, false)) return OBJECT_FAILED;
 
-    const enum object_result result = w->store->backend->flush(w->store, w->upload);
+    const enum object_result result = w->store->backend->flush(w->upload);
     w->has_failed = result != OBJECT_OK;
     return result;
 }
@@ -93,7 +89,7 @@ enum object_result object_writer_finish_later(struct object_writer *w)
 {
     check(!w->is_finished);
     w->is_finished = true;
-    return emit_frame(w, true) ? w->store->backend->finish(w->store, w->upload) : OBJECT_FAILED;
+    return emit_frame(w, true) ? w->store->backend->finish(w->upload) : OBJECT_FAILED;
 }
 
 enum object_result object_writer_finish(struct object_writer *w)
@@ -109,7 +105,7 @@ enum object_result object_writer_finish(struct object_writer *w)
 void object_writer_close(struct object_writer *w)
 {
     if (w == NULL) return;
-    w->store->backend->release(w->store, w->upload);
+    w->store->backend->release(w->upload);
     object_frame_codec_free(&w->codec);
     buf_free(&w->content);
     buf_free(&w->encoded);

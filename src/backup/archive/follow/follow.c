@@ -409,13 +409,6 @@ static bool poll_current_generation(struct continuous_backup *f, int timeout_ms)
            (f->current->state == RECORDER_GAP && close_recorder(f, &f->current));
 }
 
-static void warn_about_damage(uint32_t generation)
-{
-    print_warning("full backup %u has a corrupt or missing file, so some times cannot be restored; "
-                  "`sennit backup --verify` lists the others",
-                  generation);
-}
-
 static void update_maintenance(struct continuous_backup *f)
 {
     struct maintenance_orders orders = {.epoch = f->claim.epoch, .target = f->source.target};
@@ -473,7 +466,10 @@ static struct cluster_recorder *resume_generation(struct continuous_backup *f,
 {
     const struct generation_state state = g->state;
 
-    if (g->objects.missing != 0) warn_about_damage(g->objects.number);
+    if (g->objects.missing != 0)
+        print_warning("full backup %u has a corrupt or missing file, so some times cannot be "
+                      "restored; `sennit backup --verify` lists the others",
+                      g->objects.number);
     if (g->n_segments == 0 || g->objects.missing != 0) return NULL;
     if (state.identity.selection != cluster_recorder_selection(&f->options)) {
         print_problem("full backup %u was made with other --keyspace or --no-users options, and is "

@@ -160,7 +160,9 @@ static struct source_keyspace *add_keyspace(struct source_reader *r, uint32_t ke
 
     for (uint32_t i = 0; i < m->n_shards; i++)
         if (m->shards[i].keyspace == keyspace) n_keys += m->shards[i].n_keys;
-    struct source_keyspace *k = (void *)buf_extend(&s->keyspaces, sizeof *k);
+    const size_t size = s->n_keyspaces * sizeof *s->keyspaces;
+    s->keyspaces = mem_resize(s->mem, s->keyspaces, size, size + sizeof *s->keyspaces);
+    struct source_keyspace *k = &s->keyspaces[s->n_keyspaces++];
     *k = (struct source_keyspace){.is_foreign = is_foreign(r, m->keyspaces[keyspace].policy),
                                   .windows = buf_new(s->mem)};
     memcpy(k->name, m->keyspaces[keyspace].name, sizeof k->name);
@@ -182,10 +184,8 @@ bool source_digests_read(struct source_digests *s, struct mem *mem, const struct
     struct source_reader r = {s, o, pacer, .layout = manifest_new(mem)};
     bool ok = scanner_open(&r.scanner, mem, SIDE_SOURCE, o->target);
 
-    *s = (struct source_digests){mem,
-                                 buf_new(mem),
-                                 hash_options_for(0, false),
-                                 mem_alloc_zeroed(mem, sizeof *s->recent),
+    *s = (struct source_digests){mem, .options = hash_options_for(0, false),
+                                 .recent = mem_alloc_zeroed(mem, sizeof *s->recent),
                                  .times = {pacer->durable.to_ms, pacer->durable.to_ms},
                                  .catalog = buf_new(mem)};
     r.scanner.options = s->options;
@@ -206,33 +206,22 @@ bool source_digests_read(struct source_digests *s, struct mem *mem, const struct
     return ok;
 }
 
-struct source_keyspace *source_digests_at(const struct source_digests *s, size_t i)
-{
-    return i < s->keyspaces.len / sizeof(struct source_keyspace)
-               ? (struct source_keyspace *)(void *)s->keyspaces.at + i
-               : NULL;
-}
-
 void source_digests_free(struct source_digests *s)
 {
-    struct source_keyspace *k;
-
-    for (size_t i = 0; (k = source_digests_at(s, i)) != NULL; i++) {
-        key_digests_free(&k->digests);
-        buf_free(&k->windows);
+    for (size_t i = 0; i < s->n_keyspaces; i++) {
+        key_digests_free(&s->keyspaces[i].digests);
+        buf_free(&s->keyspaces[i].windows);
     }
-    buf_free(&s->keyspaces);
+    mem_free(s->mem, s->keyspaces, s->n_keyspaces * sizeof *s->keyspaces);
     buf_free(&s->catalog);
     mem_free(s->mem, s->recent, sizeof *s->recent);
 }
 
 struct source_keyspace *source_digests_find(const struct source_digests *s, struct bytes name)
 {
-    struct source_keyspace *k;
-
-    for (size_t i = 0; (k = source_digests_at(s, i)) != NULL; i++)
-        if (bytes_equal_str(name, k->name)) break;
-    return k;
+    for (size_t i = 0; i < s->n_keyspaces; i++)
+        if (bytes_equal_str(name, s->keyspaces[i].name)) return &s->keyspaces[i];
+    return NULL;
 }
 
 struct archive_span source_keyspace_window(const struct source_keyspace *k, uint32_t slot)

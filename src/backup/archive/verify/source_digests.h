@@ -29,7 +29,8 @@ struct source_keyspace {
 
 struct source_digests {
     struct mem *mem;
-    struct buf keyspaces; /* An array of struct source_keyspace. */
+    struct source_keyspace *keyspaces;
+    size_t n_keyspaces;
     struct hash_options options;
     struct recent_keys *recent;
     struct archive_span times; /* Includes all windows. */
@@ -45,8 +46,6 @@ MUST_USE bool source_digests_read(struct source_digests *s, struct mem *mem,
                                   const struct archive_options *o, const struct hmap *streams,
                                   struct pacer *pacer);
 void source_digests_free(struct source_digests *s);
-/* Returns keyspace i, or NULL after the last one. */
-struct source_keyspace *source_digests_at(const struct source_digests *s, size_t i);
 /* Returns NULL if the cluster had no such keyspace. */
 struct source_keyspace *source_digests_find(const struct source_digests *s, struct bytes name);
 /* Returns the window of the shard that had this hash slot. */

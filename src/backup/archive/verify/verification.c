@@ -38,8 +38,9 @@ struct read_back {
     bool is_undecided;                     /* The segments are only read. v->text has the reason. */
 };
 
-/* Gives up the comparison, and returns false. */
-PRINTF_LIKE(2, 3) static bool give_up(struct read_back *b, const char *format, ...)
+/* Gives up the comparison, and returns VERIFICATION_UNDECIDED. */
+PRINTF_LIKE(2, 3)
+static enum verification_result give_up(struct read_back *b, const char *format, ...)
 {
     va_list args;
 
@@ -47,13 +48,14 @@ PRINTF_LIKE(2, 3) static bool give_up(struct read_back *b, const char *format, .
     if (!b->is_undecided) vsnprintf(b->v->text, sizeof b->v->text, format, args);
     va_end(args);
     b->is_undecided = true;
-    return false;
+    return VERIFICATION_UNDECIDED;
 }
 
 static bool abandon_temp_dir(struct read_back *b, const char *error)
 {
-    return give_up(b, "cannot rebuild the keys in %.60s: %.80s; set TMPDIR to another directory",
-                   extract_work_dir(NULL), error);
+    (void)give_up(b, "cannot rebuild the keys in %.60s: %.80s; set TMPDIR to another directory",
+                  extract_work_dir(NULL), error);
+    return false;
 }
 
 /* ---- applying the entries ---- */
@@ -154,11 +156,11 @@ static bool hash_stores(struct read_back *b)
 static bool compare_keyspaces(struct read_back *b, struct digest_comparison *c)
 {
     const struct catalog_item *item;
-    const struct source_keyspace *k;
     struct bytes name = BYTES_OF("");
     bool differs = false;
 
-    for (size_t i = 0; !differs && (k = source_digests_at(&b->source, i)) != NULL; i++) {
+    for (size_t i = 0; !differs && i < b->source.n_keyspaces; i++) {
+        const struct source_keyspace *k = &b->source.keyspaces[i];
         name = bytes_of_str(k->name);
         differs = !k->is_in_backup ? digest_comparison_suspect(c, k->digests.id - 1)
                                    : !k->is_foreign && key_digests_compare(&k->digests, c);
@@ -176,19 +178,17 @@ static bool compare_keyspaces(struct read_back *b, struct digest_comparison *c)
 
 static void describe_success(struct read_back *b, const struct digest_comparison *c)
 {
-    const struct source_keyspace *k;
-
     snprintf(b->v->text, sizeof b->v->text,
              "keys equal to the cluster's: %llu; not compared, because they were changing: %llu",
              (unsigned long long)c->n_equal, (unsigned long long)c->n_exempt);
     if (c->n_exempt > max_u64(c->n_equal, EXEMPT_KEYS_QUIET))
         print_warning("the last verification has left out most keys (%s); raise verify-rate",
                       b->v->text);
-    for (size_t i = 0; (k = source_digests_at(&b->source, i)) != NULL; i++)
-        if (k->is_foreign)
+    for (size_t i = 0; i < b->source.n_keyspaces; i++)
+        if (b->source.keyspaces[i].is_foreign)
             print_warning("the last verification has read keyspace %s, but not compared its keys, "
                           "because the job runs outside that keyspace's REGIONS",
-                          k->name);
+                          b->source.keyspaces[i].name);
 }
 
 /* Returns whether functions or users are missing, although the options have not excluded them. */
@@ -213,15 +213,10 @@ static enum verification_result compare(struct read_back *b)
 
     *b->v->suspects = found;
     if (differs) return VERIFICATION_DIFFERENT;
-    if (found.n > 0) {
-        (void)give_up(b, "some data seems to differ, and is compared again");
-        return VERIFICATION_UNDECIDED;
-    }
-    if ((b->v->is_incomplete = is_incomplete)) {
-        (void)give_up(b, "a restore would lack the functions or users; grant +function|dump and "
-                         "+acl|dump, or pass --no-users, for the next full backup");
-        return VERIFICATION_UNDECIDED;
-    }
+    if (found.n > 0) return give_up(b, "some data seems to differ, and is compared again");
+    if ((b->v->is_incomplete = is_incomplete))
+        return give_up(b, "a restore would lack the functions or users; grant +function|dump and "
+                          "+acl|dump, or pass --no-users, for the next full backup");
     describe_success(b, &c);
     return VERIFICATION_EQUAL;
 }
@@ -236,8 +231,7 @@ static enum verification_result classify_failure(struct read_back *b, bool is_co
     else if (!b->v->pacer.is_cancelled &&
              (is_corrupt || !object_location_is_s3(b->v->options->dir)))
         return VERIFICATION_CORRUPT;
-    (void)give_up(b, "%s", object_store_error(b->x.archive.store));
-    return VERIFICATION_UNDECIDED;
+    return give_up(b, "%s", object_store_error(b->x.archive.store));
 }
 
 /* Gives up if the keys cannot be followed from before the first window to after the last one. */
@@ -308,10 +302,8 @@ static enum verification_result load_generation(struct read_back *b)
     if (!stored_generation_load(g, &b->x.archive, b->v->generation, false))
         return classify_failure(b, false);
     /* The chain of a later writer need not contain this writer's segments. */
-    if (g->objects.epoch > b->v->epoch) {
-        (void)give_up(b, "another process has continued the backup");
-        return VERIFICATION_UNDECIDED;
-    }
+    if (g->objects.epoch > b->v->epoch)
+        return give_up(b, "another process has continued the backup");
     if (!g->is_corrupt && span_list_covers(&g->state.spans, &all_keyspaces, b->x.time_ms)) return 0;
     if (!g->is_corrupt) print_problem("full backup %u has lost its end", b->v->generation);
     return classify_failure(b, true);
@@ -339,17 +331,15 @@ static enum verification_result verify_generation(struct read_back *b)
 enum verification_result verification_run(struct verification *v)
 {
     struct read_back b = {v, .x.generation.state = generation_state_new(v->mem)};
-    enum verification_result result = VERIFICATION_UNDECIDED;
 
-    if (!pacer_charge(&v->pacer, 0)) return result;
+    if (!pacer_charge(&v->pacer, 0)) return VERIFICATION_UNDECIDED;
     v->began_ms = v->pacer.durable.to_ms;
-    if (archive_open(&b.x.archive, v->mem, v->store))
-        result = verify_generation(&b);
-    else
-        (void)give_up(&b, "%s cannot be read", v->options->dir);
+    const enum verification_result result = archive_open(&b.x.archive, v->mem, v->store)
+                                                ? verify_generation(&b)
+                                                : give_up(&b, "%s cannot be read", v->options->dir);
     if (b.replay.mem != NULL) replay_close(&b.replay);
     if (b.dir.mem != NULL) backup_dir_close(&b.dir);
-    if (b.compared != NULL) mem_free(v->mem, b.compared, b.n_stores * sizeof *b.compared);
+    mem_free(v->mem, b.compared, b.n_stores * sizeof *b.compared);
     if (b.catalog.archive != NULL) restore_plan_free(&b.catalog);
     extract_free(&b.x);
     return result;

@@ -20,15 +20,7 @@ struct bucket {
     struct uploader *uploader; /* Starts with the first writer. */
     struct read_cache *cache;  /* NULL unless it was asked for. */
     uint64_t id;               /* Marks the objects that this store has written. */
-    bool (*is_interrupted)(void);
 };
-
-static bool is_request_cancelled(void *bucket)
-{
-    const struct bucket *b = bucket;
-
-    return b->is_interrupted != NULL && b->is_interrupted();
-}
 
 static bool copy_client_error(struct object_store *s)
 {
@@ -44,13 +36,11 @@ static bool bucket_open(struct object_store *s, const struct object_store_option
     const bool ok = s3_config_load(&b->config, object_store_location(s), s->error) &&
                     s3_credentials_load(&credentials, s->error) &&
                     (s3_client_init(&b->client, &b->config, &credentials,
-                                    options->retry_ms != 0 ? options->retry_ms : RETRY_MS) ||
+                                    options->retry_ms != 0 ? options->retry_ms : RETRY_MS,
+                                    options->is_interrupted) ||
                      copy_client_error(s));
     OPENSSL_cleanse(&credentials, sizeof credentials);
     b->id = entropy_u64();
-    b->is_interrupted = options->is_interrupted;
-    b->client.is_cancelled = is_request_cancelled;
-    b->client.context = b;
     return ok;
 }
 
@@ -235,37 +225,20 @@ static enum object_result bucket_read(struct object_store *s, struct object_sour
 
 /* ---- writing ---- */
 
-static struct uploader *uploader_of(const struct object_store *s)
-{
-    return ((struct bucket *)s->state)->uploader;
-}
-
 static void *bucket_begin(struct object_store *s, const char *name)
 {
     struct bucket *b = s->state;
 
-    if (b->uploader == NULL) b->uploader = uploader_start(&b->client, b->is_interrupted, s->error);
-    return b->uploader != NULL ? uploader_begin(name, b->id, s->replaces_own_objects) : NULL;
-}
-
-static bool bucket_append(struct object_store *s, void *upload, struct bytes bytes)
-{
-    return uploader_append(uploader_of(s), upload, bytes);
-}
-
-static enum object_result bucket_finish(struct object_store *s, void *upload)
-{
-    return uploader_finish(uploader_of(s), upload) ? OBJECT_OK : OBJECT_FAILED;
-}
-
-static void bucket_release(struct object_store *s, void *upload)
-{
-    uploader_release(uploader_of(s), upload);
+    if (b->uploader == NULL) b->uploader = uploader_start(&b->client, s->error);
+    if (b->uploader == NULL) return NULL;
+    return uploader_begin(b->uploader, name, b->id, s->replaces_own_objects);
 }
 
 static enum object_result bucket_poll(struct object_store *s, uint32_t wait_ms, uint32_t *n_pending)
 {
-    return uploader_of(s) == NULL ? OBJECT_OK : uploader_poll(uploader_of(s), wait_ms, n_pending);
+    const struct bucket *b = s->state;
+
+    return b->uploader == NULL ? OBJECT_OK : uploader_poll(b->uploader, wait_ms, n_pending);
 }
 
 const struct object_backend bucket_backend = {
@@ -278,8 +251,8 @@ const struct object_backend bucket_backend = {
     .set_cache = bucket_set_cache,
     .prefetch = bucket_prefetch,
     .begin = bucket_begin,
-    .append = bucket_append,
-    .finish = bucket_finish,
-    .release = bucket_release,
+    .append = uploader_append,
+    .finish = uploader_finish,
+    .release = uploader_release,
     .poll = bucket_poll,
 };

@@ -33,7 +33,8 @@ enum {
 };
 
 bool s3_client_init(struct s3_client *c, const struct s3_config *config,
-                    const struct s3_credentials *credentials, uint32_t retry_ms)
+                    const struct s3_credentials *credentials, uint32_t retry_ms,
+                    bool (*is_interrupted)(void))
 {
     const char *problem = "out of memory";
 
@@ -42,6 +43,7 @@ bool s3_client_init(struct s3_client *c, const struct s3_config *config,
                             .mem = memory_malloc_allocator(),
                             .credentials = *credentials,
                             .retry_ms = retry_ms,
+                            .is_interrupted = is_interrupted,
                             .reply.body = buf_new(&c->mem)};
     if (c->curl != NULL) c->handle = c->curl->init();
     if (c->handle == NULL)
@@ -89,14 +91,18 @@ static size_t on_header(char *line, size_t size, size_t n, void *client)
     return size * n;
 }
 
+static bool is_cancelled(const struct s3_client *c)
+{
+    if (c->deadline_ms != 0) return clock_ms() > c->deadline_ms;
+    return c->is_stopping || (c->is_interrupted != NULL && c->is_interrupted());
+}
+
 static int on_progress(void *client, curl_off_t to_receive, curl_off_t received, curl_off_t to_send,
                        curl_off_t sent)
 {
-    const struct s3_client *c = client;
-
     (void)to_receive, (void)received, (void)to_send, (void)sent;
     job_mode_send_heartbeat();
-    return c->is_cancelled(c->context);
+    return is_cancelled(client);
 }
 
 static const char *terminated(struct buf *text)
@@ -361,7 +367,7 @@ static bool pause_after_attempt(const struct s3_client *c, uint32_t n_attempts)
                                       PAUSE_MAX_MS);
     const uint64_t end_ms = clock_ms() + limit_ms / 2 + entropy_u64() % (limit_ms / 2);
 
-    while (!c->is_cancelled(c->context)) {
+    while (!is_cancelled(c)) {
         if (clock_ms() >= end_ms) return true;
         sleep_ms(CANCEL_CHECK_MS);
     }

@@ -6,6 +6,8 @@
  * they have changed. That is how temporary credentials are renewed. */
 #pragma once
 
+#include <stdatomic.h>
+
 #include "backup/objects/s3/config.h"
 
 enum { S3_HEADERS_MAX = 2, S3_VALUE_MAX = 128 };
@@ -40,17 +42,19 @@ struct s3_client {
     struct mem mem;
     struct s3_credentials credentials;
     uint32_t retry_ms;
-    bool (*is_cancelled)(void *context);
-    void *context;
+    bool (*is_interrupted)(void); /* As in struct object_store_options. */
+    atomic_bool is_stopping;      /* Another thread may set this field to cancel all requests. */
+    uint64_t deadline_ms;         /* If not 0, only this time cancels a request. */
     bool has_reached_server;
     struct s3_reply reply; /* The reply to the last request. */
     char error[OBJECT_ERROR_MAX];
 };
 
-/* Initializes a client, whose `is_cancelled` and `context` the caller must then set. Returns false,
- * with a message in c->error, if libcurl is missing. Call s3_client_free() in either case. */
+/* Initializes a client. Returns false, with a message in c->error, if libcurl is missing. Call
+ * s3_client_free() in either case. */
 MUST_USE bool s3_client_init(struct s3_client *c, const struct s3_config *config,
-                             const struct s3_credentials *credentials, uint32_t retry_ms);
+                             const struct s3_credentials *credentials, uint32_t retry_ms,
+                             bool (*is_interrupted)(void));
 void s3_client_free(struct s3_client *c);
 /* Sets c->error to the location of the object `name`, followed by `why`. Returns `result`. */
 enum object_result s3_fail(struct s3_client *c, enum object_result result, const char *name,

@@ -3,7 +3,6 @@
 #include "backup/objects/s3/downloader.h"
 
 #include <pthread.h>
-#include <stdatomic.h>
 
 #include "host/os/memory.h"
 #include "host/os/priority.h"
@@ -13,11 +12,12 @@ enum { THREADS = 8 };
 
 enum download_state { UNUSED, QUEUED, RUNNING, SUCCEEDED, FAILED };
 
-/* While a download is RUNNING, its thread owns `mem`, `data` and `result`. */
+/* While a download is RUNNING, its thread owns `mem`, `data`, and the fields of `range` that
+ * s3_range_download() sets. */
 struct download {
     enum download_state state;
     uint64_t number; /* Downloads start in the order of their requests. */
-    struct s3_range requested, result;
+    struct s3_range range;
     struct mem mem;
     struct buf data;
 };
@@ -30,23 +30,14 @@ struct download_thread {
 
 struct downloader {
     struct mem *mem;
-    const struct s3_client *model;
     struct download_thread threads[THREADS];
     uint32_t n_threads;
-    atomic_bool is_stopping;
     /* The lock guards the remaining fields. */
     pthread_mutex_t lock;
     pthread_cond_t queued, finished;
     struct download downloads[DOWNLOADER_RANGES_MAX];
     uint64_t n_requests;
 };
-
-static bool is_request_cancelled(void *downloader)
-{
-    const struct downloader *d = downloader;
-
-    return d->is_stopping || d->model->is_cancelled(d->model->context);
-}
 
 /* Returns the download with this state that was requested first, or NULL. */
 static struct download *find_oldest(struct downloader *d, enum download_state state)
@@ -61,7 +52,7 @@ static struct download *find_oldest(struct downloader *d, enum download_state st
 static struct download *find_range(struct downloader *d, const struct s3_range *r)
 {
     for (struct download *at = d->downloads; at < d->downloads + DOWNLOADER_RANGES_MAX; at++)
-        if (at->state != UNUSED && s3_range_equal(&at->requested, r)) return at;
+        if (at->state != UNUSED && s3_range_equal(&at->range, r)) return at;
     return NULL;
 }
 
@@ -72,7 +63,7 @@ static void *run_thread(void *thread)
 
     job_mode_mute_thread();
     pthread_mutex_lock(&d->lock);
-    while (!d->is_stopping) {
+    while (!t->client.is_stopping) {
         struct download *next = find_oldest(d, QUEUED);
         if (next == NULL) {
             pthread_cond_wait(&d->queued, &d->lock);
@@ -80,7 +71,7 @@ static void *run_thread(void *thread)
         }
         next->state = RUNNING;
         pthread_mutex_unlock(&d->lock);
-        const bool ok = s3_range_download(&t->client, &next->result, &next->data) == OBJECT_OK;
+        const bool ok = s3_range_download(&t->client, &next->range, &next->data) == OBJECT_OK;
         pthread_mutex_lock(&d->lock);
         next->state = ok ? SUCCEEDED : FAILED;
         pthread_cond_signal(&d->finished);
@@ -89,14 +80,14 @@ static void *run_thread(void *thread)
     return NULL;
 }
 
-static bool start_thread(struct downloader *d, struct download_thread *t)
+static bool start_thread(struct downloader *d, struct download_thread *t,
+                         const struct s3_client *model)
 {
-    const bool has_client = s3_client_init(&t->client, d->model->config, &d->model->credentials, 0);
+    const bool has_client = s3_client_init(&t->client, model->config, &model->credentials, 0,
+                                           model->is_interrupted);
 
     t->downloader = d;
     t->client.has_reached_server = true;
-    t->client.is_cancelled = is_request_cancelled;
-    t->client.context = d;
     if (has_client && thread_create_without_signals(&t->id, run_thread, t) == 0) return true;
     s3_client_free(&t->client);
     return false;
@@ -107,11 +98,10 @@ struct downloader *downloader_start(struct mem *mem, const struct s3_client *mod
     struct downloader *d = mem_alloc_zeroed(mem, sizeof *d);
 
     d->mem = mem;
-    d->model = model;
     pthread_mutex_init(&d->lock, NULL);
     pthread_cond_init(&d->queued, NULL);
     pthread_cond_init(&d->finished, NULL);
-    while (d->n_threads < THREADS && start_thread(d, &d->threads[d->n_threads]))
+    while (d->n_threads < THREADS && start_thread(d, &d->threads[d->n_threads], model))
         d->n_threads++;
     return d;
 }
@@ -119,7 +109,8 @@ struct downloader *downloader_start(struct mem *mem, const struct s3_client *mod
 void downloader_stop(struct downloader *d)
 {
     pthread_mutex_lock(&d->lock);
-    d->is_stopping = true;
+    for (uint32_t i = 0; i < d->n_threads; i++)
+        d->threads[i].client.is_stopping = true;
     pthread_cond_broadcast(&d->queued);
     pthread_mutex_unlock(&d->lock);
     for (uint32_t i = 0; i < d->n_threads; i++) {
@@ -139,8 +130,8 @@ void downloader_request(struct downloader *d, const struct s3_range *r)
     pthread_mutex_lock(&d->lock);
     struct download *unused = find_oldest(d, UNUSED);
     if (d->n_threads > 0 && unused != NULL && find_range(d, r) == NULL) {
-        *unused = (struct download){QUEUED, d->n_requests++,           *r,
-                                    *r,     memory_malloc_allocator(), buf_new(&unused->mem)};
+        *unused = (struct download){QUEUED, d->n_requests++, *r, memory_malloc_allocator(),
+                                    buf_new(&unused->mem)};
         pthread_cond_signal(&d->queued);
     }
     pthread_mutex_unlock(&d->lock);
@@ -156,7 +147,7 @@ bool downloader_take(struct downloader *d, struct s3_range *r, struct buf *out)
     if (found != NULL) found->state = UNUSED;
     pthread_mutex_unlock(&d->lock);
     if (!ok) return false;
-    *r = found->result;
+    *r = found->range;
     buf_put(out, found->data.at, found->data.len);
     buf_free(&found->data);
     return true;

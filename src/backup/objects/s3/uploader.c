@@ -3,12 +3,12 @@
 #include "backup/objects/s3/uploader.h"
 
 #include <pthread.h>
-#include <stdatomic.h>
 #include <stdio.h>
-#include <time.h>
 
 #include "backup/objects/s3/upload.h"
 #include "base/minmax.h"
+#include "host/os/allocation.h"
+#include "host/os/clock.h"
 #include "host/os/memory.h"
 #include "host/os/priority.h"
 #include "libclient/retry.h"
@@ -31,6 +31,7 @@ struct task {
 };
 
 struct queued_object {
+    struct uploader *uploader;
     struct s3_upload upload; /* Belongs to the thread. */
     bool is_dropped;         /* Guarded by the lock. */
     /* These fields belong to the writer. `filling` is NULL once the object is finished. */
@@ -40,12 +41,8 @@ struct queued_object {
 
 struct uploader {
     pthread_t thread;
-    bool (*is_interrupted)(void);
     char *error;
-    atomic_bool is_stopping;
-    /* These fields belong to the thread. */
-    struct s3_client client;
-    uint64_t abort_deadline_ms; /* Not 0 during END_UPLOAD. */
+    struct s3_client client; /* Belongs to the thread, except for `is_stopping`. */
     /* The lock guards the remaining fields. */
     pthread_mutex_t lock;
     pthread_cond_t changed;
@@ -56,24 +53,9 @@ struct uploader {
     char failure[OBJECT_ERROR_MAX];
 };
 
-static void *allocate(size_t size)
-{
-    struct mem mem = memory_malloc_allocator();
-
-    return mem_alloc_zeroed(&mem, size);
-}
-
-static void deallocate(void *at, size_t size)
-{
-    struct mem mem = memory_malloc_allocator();
-
-    mem.used = size;
-    mem_free(&mem, at, size);
-}
-
 static struct task *task_new(struct queued_object *o, enum task_kind kind)
 {
-    struct task *t = allocate(sizeof *t);
+    struct task *t = calloc_or_exit(1, sizeof *t);
 
     *t = (struct task){NULL, kind, o, memory_malloc_allocator(), buf_new(&t->mem)};
     return t;
@@ -82,18 +64,10 @@ static struct task *task_new(struct queued_object *o, enum task_kind kind)
 static void task_free(struct task *t)
 {
     buf_free(&t->data);
-    deallocate(t, sizeof *t);
+    free(t);
 }
 
 /* ---- the thread ---- */
-
-static bool is_request_cancelled(void *uploader)
-{
-    const struct uploader *u = uploader;
-
-    if (u->abort_deadline_ms != 0) return clock_ms() > u->abort_deadline_ms;
-    return u->is_stopping || (u->is_interrupted != NULL && u->is_interrupted());
-}
 
 static enum object_result run_task(struct uploader *u, struct task *t, bool is_dropped)
 {
@@ -101,10 +75,10 @@ static enum object_result run_task(struct uploader *u, struct task *t, bool is_d
         return is_dropped ? OBJECT_OK
                           : s3_upload_send(&t->object->upload, &u->client, buf_bytes(&t->data),
                                            t->kind == SEND_LAST_PART);
-    u->abort_deadline_ms = clock_ms() + ABORT_TIMEOUT_MS;
+    u->client.deadline_ms = clock_ms() + ABORT_TIMEOUT_MS;
     s3_upload_end(&t->object->upload, &u->client);
-    u->abort_deadline_ms = 0;
-    deallocate(t->object, sizeof *t->object);
+    u->client.deadline_ms = 0;
+    free(t->object);
     return OBJECT_OK;
 }
 
@@ -138,7 +112,7 @@ static void *run_thread(void *uploader)
     struct uploader *u = uploader;
 
     pthread_mutex_lock(&u->lock);
-    while (u->first != NULL || !u->is_stopping) {
+    while (u->first != NULL || !u->client.is_stopping) {
         struct task *t = u->first;
         if (t == NULL) {
             pthread_cond_wait(&u->changed, &u->lock);
@@ -159,24 +133,20 @@ static void uploader_free(struct uploader *u)
     s3_client_free(&u->client);
     pthread_cond_destroy(&u->changed);
     pthread_mutex_destroy(&u->lock);
-    deallocate(u, sizeof *u);
+    free(u);
 }
 
-struct uploader *uploader_start(const struct s3_client *model, bool (*is_interrupted)(void),
-                                char *error)
+struct uploader *uploader_start(const struct s3_client *model, char *error)
 {
-    struct uploader *u = allocate(sizeof *u);
+    struct uploader *u = calloc_or_exit(1, sizeof *u);
 
-    u->is_interrupted = is_interrupted;
     u->error = error;
     u->result = OBJECT_OK;
     pthread_mutex_init(&u->lock, NULL);
     pthread_cond_init(&u->changed, NULL);
     const bool has_client = s3_client_init(&u->client, model->config, &model->credentials,
-                                           model->retry_ms);
+                                           model->retry_ms, model->is_interrupted);
     u->client.has_reached_server = model->has_reached_server;
-    u->client.is_cancelled = is_request_cancelled;
-    u->client.context = u;
     if (has_client && thread_create_without_signals(&u->thread, run_thread, u) == 0) return u;
     snprintf(error, OBJECT_ERROR_MAX, "cannot start the thread for uploads");
     uploader_free(u);
@@ -187,7 +157,7 @@ void uploader_stop(struct uploader *u)
 {
     if (u == NULL) return;
     pthread_mutex_lock(&u->lock);
-    u->is_stopping = true;
+    u->client.is_stopping = true;
     drop_queued_objects(u);
     pthread_cond_broadcast(&u->changed);
     pthread_mutex_unlock(&u->lock);
@@ -209,8 +179,10 @@ static void push_task(struct uploader *u, struct task *t)
 
 /* Queues the part that is being filled. An interruption ends the wait too, because the thread's
  * request then fails. */
-static bool queue_part(struct uploader *u, struct queued_object *o, enum task_kind kind)
+static bool queue_part(struct queued_object *o, enum task_kind kind)
 {
+    struct uploader *u = o->uploader;
+
     pthread_mutex_lock(&u->lock);
     while (u->result == OBJECT_OK && !o->is_dropped && u->queued_bytes >= QUEUE_BYTES_MAX)
         pthread_cond_wait(&u->changed, &u->lock);
@@ -227,20 +199,22 @@ static bool queue_part(struct uploader *u, struct queued_object *o, enum task_ki
     return ok;
 }
 
-struct queued_object *uploader_begin(const char *name, uint64_t owner, bool replaces_own)
+void *uploader_begin(struct uploader *u, const char *name, uint64_t owner, bool replaces_own)
 {
-    struct queued_object *o = allocate(sizeof *o);
+    struct queued_object *o = calloc_or_exit(1, sizeof *o);
 
+    o->uploader = u;
     s3_upload_init(&o->upload, name, owner, replaces_own);
     o->filling = task_new(o, SEND_PART);
     return o;
 }
 
-bool uploader_append(struct uploader *u, struct queued_object *o, struct bytes bytes)
+bool uploader_append(void *upload, struct bytes bytes)
 {
+    struct queued_object *o = upload;
+
     while (bytes.len > 0) {
-        if (o->filling->data.len == s3_upload_part_bytes(o->n_parts) &&
-            !queue_part(u, o, SEND_PART))
+        if (o->filling->data.len == s3_upload_part_bytes(o->n_parts) && !queue_part(o, SEND_PART))
             return false;
         struct buf *part = &o->filling->data;
         const size_t len = min_u64(bytes.len, s3_upload_part_bytes(o->n_parts) - part->len);
@@ -250,13 +224,15 @@ bool uploader_append(struct uploader *u, struct queued_object *o, struct bytes b
     return true;
 }
 
-bool uploader_finish(struct uploader *u, struct queued_object *o)
+enum object_result uploader_finish(void *upload)
 {
-    return queue_part(u, o, SEND_LAST_PART);
+    return queue_part(upload, SEND_LAST_PART) ? OBJECT_OK : OBJECT_FAILED;
 }
 
-void uploader_release(struct uploader *u, struct queued_object *o)
+void uploader_release(void *upload)
 {
+    struct queued_object *o = upload;
+    struct uploader *u = o->uploader;
     const bool is_finished = o->filling == NULL;
 
     if (!is_finished) task_free(o->filling);
@@ -268,11 +244,9 @@ void uploader_release(struct uploader *u, struct queued_object *o)
 
 enum object_result uploader_poll(struct uploader *u, uint32_t wait_ms, uint32_t *n_pending)
 {
-    struct timespec deadline;
+    const uint64_t ns = clock_read_ns(CLOCK_MONOTONIC) + (uint64_t)wait_ms * NS_PER_MS;
+    const struct timespec deadline = {(time_t)(ns / NS_PER_SEC), (long)(ns % NS_PER_SEC)};
 
-    clock_gettime(CLOCK_MONOTONIC, &deadline);
-    const int64_t ns = deadline.tv_nsec + (int64_t)wait_ms * 1000000;
-    deadline = (struct timespec){deadline.tv_sec + ns / 1000000000, ns % 1000000000};
     pthread_mutex_lock(&u->lock);
     while (u->result == OBJECT_OK && u->n_pending > 0 &&
            pthread_cond_clockwait(&u->changed, &u->lock, CLOCK_MONOTONIC, &deadline) == 0) {

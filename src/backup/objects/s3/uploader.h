@@ -11,22 +11,19 @@
 #include "backup/objects/s3/client.h"
 
 struct uploader;
-struct queued_object;
 
-/* Starts the thread, with a client like `model`. `is_interrupted` may be NULL. Returns NULL on
- * failure. */
-MUST_USE struct uploader *uploader_start(const struct s3_client *model,
-                                         bool (*is_interrupted)(void), char *error);
+/* Starts the thread, with a client like `model`. Returns NULL on failure. */
+MUST_USE struct uploader *uploader_start(const struct s3_client *model, char *error);
 /* Cancels the uploads, aborts their multipart uploads and ends the thread. Accepts NULL. */
 void uploader_stop(struct uploader *u);
 
-/* See s3_upload_init(). */
-struct queued_object *uploader_begin(const char *name, uint64_t owner, bool replaces_own);
-MUST_USE bool uploader_append(struct uploader *u, struct queued_object *o, struct bytes bytes);
+/* Returns the `upload` for the next three functions. See s3_upload_init(). */
+void *uploader_begin(struct uploader *u, const char *name, uint64_t owner, bool replaces_own);
+MUST_USE bool uploader_append(void *upload, struct bytes bytes);
 /* Queues the object's last part. */
-MUST_USE bool uploader_finish(struct uploader *u, struct queued_object *o);
+MUST_USE enum object_result uploader_finish(void *upload);
 /* Gives the object to the thread, which frees it. An unfinished object is discarded. */
-void uploader_release(struct uploader *u, struct queued_object *o);
+void uploader_release(void *upload);
 /* See object_store_poll(). */
 MUST_USE enum object_result uploader_poll(struct uploader *u, uint32_t wait_ms,
                                           uint32_t *n_pending);

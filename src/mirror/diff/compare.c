@@ -32,9 +32,10 @@ static bool fail_with(struct rounds *r, const char *error)
     return false;
 }
 
-/* Returns whether no scanner has failed. */
-static bool check_scan(struct rounds *r, const struct scanner *failed)
+static bool scan_both_sides(struct rounds *r, struct scan_output out)
 {
+    const struct scanner *failed = scanners_read_keyspace(r->c->sides, r->copies, N_SIDES, &out);
+
     return failed == NULL || fail_with(r, failed->error);
 }
 
@@ -116,8 +117,7 @@ static uint64_t decide_rows(struct rounds *r)
 
 static bool list_suspects(struct rounds *r)
 {
-    return check_scan(r,
-                      scanners_list_keys(r->c->sides, r->copies, N_SIDES, r->is_wanted, &r->keys));
+    return scan_both_sides(r, (struct scan_output){NULL, r->is_wanted, &r->keys});
 }
 
 /* The second mark makes sure that the mirror has seen every change that the listing includes. */
@@ -206,7 +206,7 @@ static bool compare_buckets(struct rounds *r)
     r->n_buckets = bucket_count(c->sides[SIDE_SOURCE].options.bits);
     r->sums = mem_alloc_zeroed(&c->mem, r->n_buckets * sizeof *r->sums);
     r->is_wanted = mem_alloc(&c->mem, r->n_buckets);
-    const bool ok = check_scan(r, scanners_sum_buckets(c->sides, r->copies, N_SIDES, r->sums)) &&
+    const bool ok = scan_both_sides(r, (struct scan_output){.sums = r->sums}) &&
                     compare_suspects(r);
     mem_free(&c->mem, r->sums, r->n_buckets * sizeof *r->sums);
     mem_free(&c->mem, r->is_wanted, r->n_buckets);
@@ -230,7 +230,7 @@ bool comparer_open(struct comparer *c, const struct mirror_options *options)
 
 void comparer_close(struct comparer *c)
 {
-    if (c->target.keyspaces.mem != NULL) target_close(&c->target);
+    target_close(&c->target);
     for (int side = 0; side < N_SIDES; side++)
         scanner_close(&c->sides[side]);
 }

@@ -127,7 +127,8 @@ static bool sum_target(struct search *x)
     x->sums = mem_alloc_zeroed(mem, x->n_buckets * sizeof *x->sums);
     x->is_seen = mem_alloc_zeroed(mem, x->n_buckets);
     x->is_replaced = mem_alloc(mem, x->n_buckets);
-    if (scanners_sum_buckets(x->target, &x->copy, 1, x->sums) != NULL) return false;
+    const struct scan_output out = {.sums = x->sums};
+    if (scanners_read_keyspace(x->target, &x->copy, 1, &out) != NULL) return false;
     for (uint32_t b = 0; b < x->n_buckets; b++)
         x->is_replaced[b] = x->sums[b] != 0;
     return true;
@@ -135,8 +136,10 @@ static bool sum_target(struct search *x)
 
 static bool list_target(struct search *x)
 {
+    const struct scan_output out = {NULL, x->is_replaced, &x->keys};
+
     if (x->request->skips_keys || memchr(x->is_replaced, true, x->n_buckets) == NULL ||
-        scanners_list_keys(x->target, &x->copy, 1, x->is_replaced, &x->keys) == NULL)
+        scanners_read_keyspace(x->target, &x->copy, 1, &out) == NULL)
         return true;
     x->target->is_error_permanent |= x->keys.is_full;
     return false;
@@ -223,7 +226,6 @@ const struct scanner *difference_find(struct scanner sides[N_SIDES],
 
 void difference_free(struct difference *d)
 {
-    if (d->streams.mem == NULL) return;
     buf_free(&d->deletes);
     buf_free(&d->effects);
     buf_free(&d->request_ids);

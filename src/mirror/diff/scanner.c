@@ -264,14 +264,7 @@ bool scan_fetch_selected(struct scanner *c, struct scan *s, enum hasher_output o
 
 /* ---- whole keyspaces ---- */
 
-/* Either sums all buckets, or lists the keys of the wanted ones. */
-struct walk {
-    uint64_t *sums;
-    const bool *is_wanted;
-    struct key_table *table;
-};
-
-static bool walk_entry(struct scanner *c, struct scan *s, const struct walk *w)
+static bool walk_entry(struct scanner *c, struct scan *s, const struct scan_output *out)
 {
     struct bytes keys;
 
@@ -279,20 +272,20 @@ static bool walk_entry(struct scanner *c, struct scan *s, const struct walk *w)
     for (size_t i = 0; i < s->n_runs; i++) {
         const struct hashed_run run = s->runs[i];
         if (run.bucket == BUCKET_NONE) continue;
-        if (w->sums != NULL)
-            w->sums[run.bucket] += c->side == SIDE_SOURCE ? 0 - run.hash : run.hash;
-        else if (w->is_wanted[run.bucket])
+        if (out->sums != NULL)
+            out->sums[run.bucket] += c->side == SIDE_SOURCE ? 0 - run.hash : run.hash;
+        else if (out->is_wanted[run.bucket])
             scan_select_run(s, i);
     }
-    if (w->sums != NULL) return true;
+    if (out->sums != NULL) return true;
     if (!scan_fetch_selected(c, s, HASHER_KEYS, &keys)) return false;
-    if (key_table_add(w->table, c->side, keys)) return true;
-    return w->table->is_full ? scanner_fail(c, "too many keys differ") : fail_as_unexpected(c);
+    if (key_table_add(out->table, c->side, keys)) return true;
+    return out->table->is_full ? scanner_fail(c, "too many keys differ") : fail_as_unexpected(c);
 }
 
 /* Reads the next stream of each side that has one, alternating between the sides. */
 static struct scanner *walk_next_streams(struct scanner *sides, struct cursor streams[N_SIDES],
-                                         int n_sides, const struct walk *w)
+                                         int n_sides, const struct scan_output *out)
 {
     struct scan scans[N_SIDES];
     struct scanner *failed = NULL;
@@ -305,7 +298,7 @@ static struct scanner *walk_next_streams(struct scanner *sides, struct cursor st
         for (int i = 0; i < n_sides && failed == NULL; i++) {
             if (scans[i].name.len == 0 || scans[i].commit_ms != 0) continue;
             has_read = true;
-            if (!walk_entry(&sides[i], &scans[i], w)) failed = &sides[i];
+            if (!walk_entry(&sides[i], &scans[i], out)) failed = &sides[i];
         }
     }
     for (int i = 0; i < n_sides; i++)
@@ -313,8 +306,8 @@ static struct scanner *walk_next_streams(struct scanner *sides, struct cursor st
     return failed;
 }
 
-static struct scanner *walk_keyspace(struct scanner *sides, const struct keyspace_summary *copies,
-                                     int n_sides, const struct walk *w)
+struct scanner *scanners_read_keyspace(struct scanner *sides, const struct keyspace_summary *copies,
+                                       int n_sides, const struct scan_output *out)
 {
     struct cursor streams[N_SIDES];
     struct scanner *failed = NULL;
@@ -322,18 +315,6 @@ static struct scanner *walk_keyspace(struct scanner *sides, const struct keyspac
     for (int i = 0; i < N_SIDES; i++)
         streams[i] = cursor_of(i < n_sides ? buf_bytes(&copies[i].streams) : BYTES_OF(""));
     while (failed == NULL && cursor_remaining(&streams[0]) + cursor_remaining(&streams[1]) > 0)
-        failed = walk_next_streams(sides, streams, n_sides, w);
+        failed = walk_next_streams(sides, streams, n_sides, out);
     return failed;
-}
-
-struct scanner *scanners_sum_buckets(struct scanner *sides, const struct keyspace_summary *copies,
-                                     int n_sides, uint64_t *sums)
-{
-    return walk_keyspace(sides, copies, n_sides, &(struct walk){.sums = sums});
-}
-
-struct scanner *scanners_list_keys(struct scanner *sides, const struct keyspace_summary *copies,
-                                   int n_sides, const bool *is_wanted, struct key_table *table)
-{
-    return walk_keyspace(sides, copies, n_sides, &(struct walk){NULL, is_wanted, table});
 }

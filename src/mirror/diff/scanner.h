@@ -71,15 +71,15 @@ void scan_select_run(struct scan *s, size_t i);
 MUST_USE bool scan_fetch_selected(struct scanner *c, struct scan *s, enum hasher_output output,
                                   struct bytes *out);
 
-/* The following functions read the streams of `n_sides` clusters together. The snapshots then have
- * nearly the same time, however slowly they are read. The result is NULL, or the scanner that has
- * failed. */
+/* The output of scanners_read_keyspace(). Set either `sums` or the other two fields. */
+struct scan_output {
+    uint64_t *sums;        /* The hash of each bucket is added, or subtracted for the source. */
+    const bool *is_wanted; /* The buckets whose keys are added to `table`. */
+    struct key_table *table;
+};
 
-/* Adds the hash of each bucket to `sums`, or subtracts it for the source. */
-MUST_USE struct scanner *scanners_sum_buckets(struct scanner *sides,
-                                              const struct keyspace_summary *copies, int n_sides,
-                                              uint64_t *sums);
-/* Adds the keys of the buckets that have a true value in `is_wanted` to a table. */
-MUST_USE struct scanner *scanners_list_keys(struct scanner *sides,
-                                            const struct keyspace_summary *copies, int n_sides,
-                                            const bool *is_wanted, struct key_table *table);
+/* Reads the streams of `n_sides` clusters together. The snapshots then have nearly the same time,
+ * however slowly they are read. Returns NULL, or the scanner that has failed. */
+MUST_USE struct scanner *scanners_read_keyspace(struct scanner *sides,
+                                                const struct keyspace_summary *copies, int n_sides,
+                                                const struct scan_output *out);

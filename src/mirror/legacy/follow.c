@@ -36,7 +36,7 @@ static enum mirror_result start_new_snapshot(struct mirror *m, struct feed_strea
         feed_stream_rewind(s, BYTES_OF("0"));
     } else if (result == MIRROR_OK) {
         m->needs_new_snapshots = true;
-        result = mirror_set_error(m, MIRROR_RETRY, "%s", "");
+        result = target_retry_quietly(&m->target);
     }
     owned_reply_free(&streams);
     return result;
@@ -55,7 +55,8 @@ static enum mirror_result handle_source_failure(struct mirror *m, const struct f
                      e->stream->shard, e->error);
         return start_new_snapshot(m, e->stream);
     }
-    return mirror_set_error(m, MIRROR_FAILED, "source: shard %u: %s%s", e->stream->shard, e->error,
+    return target_set_error(&m->target, MIRROR_FAILED, "source: shard %u: %s%s", e->stream->shard,
+                            e->error,
                             is_gap ? "; the target is unchanged; --resnapshot replaces its data"
                             : has_error_code(e->reply, "NOKEYSPACE")
                                 ? "; the target is unchanged; --replace replaces its data"
@@ -88,13 +89,14 @@ static enum mirror_result follow_resharding(struct mirror_follower *f)
     const uint32_t n = r->n_streams - f->n_writers;
     const size_t size = n * sizeof(struct feed_stream *);
 
-    if (n == 0) return mirror_set_error(f->m, MIRROR_FAILED, "the source's feed has no successor");
+    if (n == 0)
+        return target_set_error(&f->m->target, MIRROR_FAILED, "the source's feed has no successor");
     struct feed_stream **successors = mem_alloc(&f->m->mem, size);
     memcpy(successors, r->streams + f->n_writers, size);
     qsort(successors, n, sizeof(struct feed_stream *), compare_streams_by_shard);
     const enum mirror_result result = mirror_follow_resharding(f->m, successors, n);
     mem_free(&f->m->mem, successors, size);
-    return result == MIRROR_OK ? mirror_set_error(f->m, MIRROR_RETRY, "%s", "") : result;
+    return result == MIRROR_OK ? target_retry_quietly(&f->m->target) : result;
 }
 
 /* ---- the loop ---- */

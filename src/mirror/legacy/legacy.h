@@ -21,7 +21,7 @@
 #include "data/mirror_cursor.h"
 #include "mirror/feed/parse.h"
 #include "mirror/feed/reader.h"
-#include "mirror/mirror.h"
+#include "mirror/target/target.h"
 
 /* The connections and the progress of one keyspace. */
 struct mirror {
@@ -29,13 +29,11 @@ struct mirror {
     const char *keyspace;
     struct mem mem;
     struct feed_reader source;
-    /* The link to the target cluster. Its connections have sent CLIENT IMPORT ON. */
-    struct cluster_link target;
+    struct target target;             /* Its `error` also has the errors of the source. */
     bool has_started;                 /* The setup has succeeded at least once. */
     bool made_read_only;              /* The setup has set MIRROR yes on an existing keyspace. */
     bool needs_new_snapshots;         /* The next setup starts a new snapshot of every shard. */
     struct owned_reply target_shards; /* The target's MIRROR STATUS at the end of the setup. */
-    char error[LINK_ERROR_MAX + 256];
     /* 0 while the keyspace's thread runs, and then the thread's enum mirror_result. */
     atomic_int result;
 };
@@ -51,10 +49,6 @@ int legacy_mirror_run(const struct mirror_options *options);
 enum mirror_result mirror_open(struct mirror *m, const struct mirror_options *options,
                                const char *keyspace);
 void mirror_close(struct mirror *m);
-/* Sets m->error and returns `result`. */
-PRINTF_LIKE(3, 4)
-enum mirror_result mirror_set_error(struct mirror *m, enum mirror_result result, const char *format,
-                                    ...);
 
 /* Sends a command on the source's or the target's link. The arguments end with NULL. If `out` is
  * not NULL, the reply replaces *out. After a failure, that reply is an error or NULL. */

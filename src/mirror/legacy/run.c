@@ -21,9 +21,9 @@ static enum mirror_result set_up_with_retries(struct mirror *m)
     bool has_warned = false;
 
     while ((result = mirror_set_up(m)) == MIRROR_RETRY) {
-        if (!has_warned && m->error[0] != 0)
-            print_problem("%s: %s; retrying", m->keyspace, m->error);
-        has_warned |= m->error[0] != 0;
+        if (!has_warned && m->target.error[0] != 0)
+            print_problem("%s: %s; retrying", m->keyspace, m->target.error);
+        has_warned |= m->target.error[0] != 0;
         sleep_ms(RETRY_MS);
     }
     return result;
@@ -35,11 +35,12 @@ static void *keyspace_thread_main(void *arg)
     enum mirror_result result = MIRROR_OK;
 
     while (result == MIRROR_OK && (result = mirror_follow(m)) == MIRROR_RETRY) {
-        if (m->error[0] != 0) print_problem("%s: %s; retrying", m->keyspace, m->error);
+        if (m->target.error[0] != 0)
+            print_problem("%s: %s; retrying", m->keyspace, m->target.error);
         sleep_ms(RETRY_MS);
         result = set_up_with_retries(m);
     }
-    if (result == MIRROR_FAILED) print_problem("%s: stopped: %s", m->keyspace, m->error);
+    if (result == MIRROR_FAILED) print_problem("%s: stopped: %s", m->keyspace, m->target.error);
     if (result == MIRROR_PROMOTED && !m->options->is_switchover)
         mirror_print(m->keyspace, "stopped, because the target has been promoted");
     m->result = (int)result;
@@ -53,7 +54,7 @@ static int open_keyspace_mirror(struct mirror *m, const struct mirror_options *o
     enum mirror_result result = mirror_open(m, options, keyspace);
 
     if (result == MIRROR_OK) result = set_up_with_retries(m);
-    if (result == MIRROR_FAILED) return print_problem("%s: %s", keyspace, m->error);
+    if (result == MIRROR_FAILED) return print_problem("%s: %s", keyspace, m->target.error);
     if (result == MIRROR_OK) return 0;
     m->result = MIRROR_PROMOTED;
     if (options->is_switchover) return 0;

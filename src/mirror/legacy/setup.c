@@ -25,24 +25,25 @@ struct keyspace_side {
 static enum mirror_result fetch_keyspace_side(struct mirror *m, struct cluster_link *l,
                                               struct keyspace_side *side)
 {
-    const char *name = l == &m->target ? "target" : "source";
+    const char *name = l == &m->target.link ? "target" : "source";
     enum mirror_result result = MIRROR_CALL(m, l, &side->info, "KEYSPACE", "INFO", m->keyspace);
 
     if (result != MIRROR_OK) return result;
     const struct bytes mode = row_get_text(side->info.reply, "mode");
     if (!bytes_equal_str(mode, "raft") && !bytes_equal_str(mode, "primary"))
-        return mirror_set_error(m, MIRROR_FAILED,
+        return target_set_error(&m->target, MIRROR_FAILED,
                                 "the %s is MODE %.*s; a mirror requires MODE raft or primary", name,
                                 BYTES_ARGS(mode));
     if (row_text_equals(side->info.reply, "state", "creating"))
-        return mirror_set_error(m, MIRROR_RETRY, "the %s is still being created", name);
+        return target_set_error(&m->target, MIRROR_RETRY, "the %s is still being created", name);
     result = MIRROR_CALL(m, l, &side->streams, "KEYSPACE", "FEED", m->keyspace);
     if (result != MIRROR_OK) return result;
     const struct resp_value *streams = side->streams.reply;
     if (streams->kind == VALUE_ARRAY && streams->n > 0 &&
         parse_feed_stream_name(value_text(streams + 1), &side->first_stream))
         return MIRROR_OK;
-    return mirror_set_error(m, MIRROR_FAILED, "%s: unexpected reply to KEYSPACE FEED", name);
+    return target_set_error(&m->target, MIRROR_FAILED, "%s: unexpected reply to KEYSPACE FEED",
+                            name);
 }
 
 /* ---- creating the target ---- */
@@ -68,11 +69,10 @@ static enum mirror_result create_target(struct mirror *m, const struct resp_valu
 {
     const char *args[2 * OPTION_END + 6] = {"KEYSPACE", "CREATE", m->keyspace, "MIRROR", "yes"};
     char values[OPTION_END][NUMBER_TEXT_MAX];
-    struct owned_reply reply = {0};
     int n = 5;
 
     if (!admit_target_without_regions(m, info))
-        return mirror_set_error(m, MIRROR_FAILED, "the target is unchanged");
+        return target_set_error(&m->target, MIRROR_FAILED, "the target is unchanged");
     for (size_t i = 0; i < OPTION_END; i++) {
         const struct bytes value = row_get_text(info, policy_options[i].info_name);
         if (value.len == 0 || policy_options[i].flags & OPTION_NOT_MIRRORED) continue;
@@ -80,31 +80,30 @@ static enum mirror_result create_target(struct mirror *m, const struct resp_valu
         args[n++] = policy_options[i].info_name;
         args[n++] = values[i];
     }
-    enum mirror_result result = mirror_call(m, &m->target, NULL, n, args);
+    enum mirror_result result = mirror_call(m, &m->target.link, NULL, n, args);
     if (result == MIRROR_OK) mirror_print(m->keyspace, "created the target keyspace");
     if (result == MIRROR_RETRY) return result;
     /* Another process may have created the keyspace. */
-    char error[sizeof m->error];
-    memcpy(error, m->error, sizeof error);
-    result = MIRROR_CALL(m, &m->target, &reply, "KEYSPACE", "INFO", m->keyspace);
-    owned_reply_free(&reply);
-    return result == MIRROR_FAILED ? mirror_set_error(m, result, "%s", error) : result;
+    char error[sizeof m->target.error];
+    memcpy(error, m->target.error, sizeof error);
+    result = MIRROR_CALL(m, &m->target.link, NULL, "KEYSPACE", "INFO", m->keyspace);
+    return result == MIRROR_FAILED ? target_set_error(&m->target, result, "%s", error) : result;
 }
 
 static enum mirror_result fetch_or_create_target(struct mirror *m,
                                                  const struct keyspace_side *source,
                                                  struct keyspace_side *target)
 {
-    enum mirror_result result = fetch_keyspace_side(m, &m->target, target);
+    enum mirror_result result = fetch_keyspace_side(m, &m->target.link, target);
 
     if (result == MIRROR_FAILED && !m->has_started && target->info.reply != NULL &&
         has_error_code(target->info.reply, "NOKEYSPACE")) {
         result = create_target(m, source->info.reply);
-        if (result == MIRROR_OK) result = fetch_keyspace_side(m, &m->target, target);
+        if (result == MIRROR_OK) result = fetch_keyspace_side(m, &m->target.link, target);
     }
     if (result == MIRROR_OK &&
         bytes_equal(source->first_stream.cluster, target->first_stream.cluster))
-        return mirror_set_error(m, MIRROR_FAILED,
+        return target_set_error(&m->target, MIRROR_FAILED,
                                 "--from and --to are the same cluster; a mirror needs an "
                                 "independent cluster");
     return result;
@@ -112,15 +111,16 @@ static enum mirror_result fetch_or_create_target(struct mirror *m,
 
 static enum mirror_result fetch_target_shards(struct mirror *m)
 {
-    const enum mirror_result result = MIRROR_CALL(m, &m->target, &m->target_shards, "MIRROR",
+    const enum mirror_result result = MIRROR_CALL(m, &m->target.link, &m->target_shards, "MIRROR",
                                                   "STATUS", m->keyspace);
 
     if (result != MIRROR_OK) return result;
     if (m->target_shards.reply->kind != VALUE_ARRAY || m->target_shards.reply->n == 0)
-        return mirror_set_error(m, MIRROR_FAILED, "target: unexpected reply to MIRROR STATUS");
+        return target_set_error(&m->target, MIRROR_FAILED,
+                                "target: unexpected reply to MIRROR STATUS");
     const unsigned database = (unsigned)row_get_integer(m->target_shards.reply + 1, "database");
-    if (database != m->target.database) link_close(&m->target);
-    m->target.database = database;
+    if (database != m->target.link.database) link_close(&m->target.link);
+    m->target.link.database = database;
     return MIRROR_OK;
 }
 
@@ -158,7 +158,7 @@ static struct target_contents inspect_target_contents(const struct resp_value *s
 
 static enum mirror_result set_target_option(struct mirror *m, const char *name, const char *value)
 {
-    return MIRROR_CALL(m, &m->target, NULL, "KEYSPACE", "ALTER", m->keyspace, name, value);
+    return MIRROR_CALL(m, &m->target.link, NULL, "KEYSPACE", "ALTER", m->keyspace, name, value);
 }
 
 /* Handles a target with MIRROR no, such as the keyspace `default` of a new cluster. */
@@ -166,12 +166,12 @@ static enum mirror_result handle_writable_target(struct mirror *m, struct target
 {
     if (m->has_started || (c.has_cursor && !c.has_other_source)) return MIRROR_PROMOTED;
     if (c.has_keys || c.has_cursor)
-        return mirror_set_error(m, MIRROR_FAILED,
+        return target_set_error(&m->target, MIRROR_FAILED,
                                 "the target already holds other data; to delete that data, "
                                 "set MIRROR yes on the target and use --replace");
     m->made_read_only = true;
     const enum mirror_result result = set_target_option(m, "MIRROR", "yes");
-    return result == MIRROR_OK ? mirror_set_error(m, MIRROR_RETRY, "%s", "") : result;
+    return result == MIRROR_OK ? target_retry_quietly(&m->target) : result;
 }
 
 static enum mirror_result check_target_contents(struct mirror *m, struct target_contents c)
@@ -183,8 +183,8 @@ static enum mirror_result check_target_contents(struct mirror *m, struct target_
      * writable again. */
     if (m->made_read_only && !c.has_cursor && !m->has_started &&
         set_target_option(m, "MIRROR", "no") != MIRROR_OK)
-        print_problem("%s: the target still has MIRROR yes: %s", m->keyspace, m->error);
-    return mirror_set_error(m, MIRROR_FAILED, "the target %s; --replace deletes its data",
+        print_problem("%s: the target still has MIRROR yes: %s", m->keyspace, m->target.error);
+    return target_set_error(&m->target, MIRROR_FAILED, "the target %s; --replace deletes its data",
                             c.has_other_source ? "mirrors another source"
                                                : "already holds other data");
 }
@@ -220,12 +220,13 @@ static enum mirror_result store_cursor(struct mirror *m, uint32_t i, uint32_t n,
     struct owned_reply reply = {0};
 
     mirror_cursor_name(name, bytes_of_str(m->keyspace), n, i * SLOTS / n, (i + 1) * SLOTS / n - 1);
-    enum mirror_result result = MIRROR_CALL(m, &m->target, &reply, "MIRROR", "POSITION", name);
+    enum mirror_result result = MIRROR_CALL(m, &m->target.link, &reply, "MIRROR", "POSITION", name);
     copy_to_str(old, sizeof old, value_text(reply.reply));
     if (result == MIRROR_OK && !should_keep_stored_cursor(old, cursor, rule))
-        result = n == m->target_shards.reply->n
-                     ? MIRROR_CALL(m, &m->target, &reply, "MIRROR", "APPLY", name, old, cursor, "")
-                     : MIRROR_CALL(m, &m->target, &reply, "MIRROR", "ADVANCE", name, old, cursor);
+        result =
+            n == m->target_shards.reply->n
+                ? MIRROR_CALL(m, &m->target.link, &reply, "MIRROR", "APPLY", name, old, cursor, "")
+                : MIRROR_CALL(m, &m->target.link, &reply, "MIRROR", "ADVANCE", name, old, cursor);
     if (result == MIRROR_FAILED && reply.reply != NULL && mirror_has_target_changed(reply.reply))
         result = MIRROR_RETRY;
     owned_reply_free(&reply);

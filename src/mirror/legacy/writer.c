@@ -46,7 +46,7 @@ enum mirror_result mirror_writer_open(struct mirror_writer *w, struct mirror *m,
     if (mirror_cursor_parse(bytes_of_str(w->stored_cursor), &cursor))
         w->stream = feed_reader_add_stream(&m->source, cursor.stream, cursor.id, BYTES_OF(""));
     if (w->stream == NULL)
-        return mirror_set_error(m, MIRROR_RETRY, "the shards of the target have changed");
+        return target_set_error(&m->target, MIRROR_RETRY, "the shards of the target have changed");
     w->stream->context = w;
     return MIRROR_OK;
 }
@@ -162,7 +162,7 @@ static enum mirror_result schedule_reconnect(struct mirror_writer *w, struct byt
     if (w->n_failures == 1)
         print_problem("%s: target: %.*s; retrying", w->m->keyspace, BYTES_ARGS(why));
     disconnect_writer(w);
-    if (w->m->target.current == w->server_index) link_avoid_server(&w->m->target);
+    if (w->m->target.link.current == w->server_index) link_avoid_server(&w->m->target.link);
     w->due_ms = clock_ms() + (pause_ms < RETRY_MAX_MS ? pause_ms : RETRY_MAX_MS);
     return MIRROR_OK;
 }
@@ -178,13 +178,13 @@ static enum mirror_result request_stored_cursor(struct mirror_writer *w)
 
 static enum mirror_result connect_target(struct mirror_writer *w)
 {
-    struct cluster_link *l = &w->m->target;
+    struct cluster_link *l = &w->m->target.link;
 
     w->server_index = l->current;
     if (!l->is_open && !link_connect_by_index(l, l->current))
         /* If the credentials are refused, run mirror_set_up() again, which finds out whether every
          * server refuses them. */
-        return l->is_denied ? mirror_set_error(w->m, MIRROR_RETRY, "target: %s", l->error)
+        return l->is_denied ? target_set_error(&w->m->target, MIRROR_RETRY, "target: %s", l->error)
                             : schedule_reconnect(w, bytes_of_str(l->error));
     w->client = l->client; /* The writer takes over the link's connection. */
     l->is_open = false;
@@ -206,7 +206,7 @@ static enum mirror_result handle_stored_cursor(struct mirror_writer *w, struct b
     struct mirror_cursor cursor;
 
     if (!mirror_cursor_parse(text, &cursor) || !bytes_equal_str(cursor.stream, w->stream->name))
-        return mirror_set_error(w->m, MIRROR_RETRY, "%s", "");
+        return target_retry_quietly(&w->m->target);
     while (has_batch_for(w, text))
         acknowledge_first_batch(w);
     if (!bytes_equal_str(text, w->stored_cursor)) {
@@ -238,11 +238,11 @@ static enum mirror_result handle_target_reply(struct mirror_writer *w,
         w->due_ms = 0;
         return MIRROR_OK;
     }
-    if (mirror_has_target_changed(reply)) return mirror_set_error(w->m, MIRROR_RETRY, "%s", "");
+    if (mirror_has_target_changed(reply)) return target_retry_quietly(&w->m->target);
     if (is_transient_or_full_error(reply)) return schedule_reconnect(w, reply->text);
     if (reply->kind == VALUE_ERROR)
-        return mirror_set_error(
-            w->m, MIRROR_FAILED, "target: %.*s%s", BYTES_ARGS(reply->text),
+        return target_set_error(
+            &w->m->target, MIRROR_FAILED, "target: %.*s%s", BYTES_ARGS(reply->text),
             mirror_reply_is_error(reply, ERROR_EFFECTS_CONFLICT) ? "; use --replace" : "");
     w->due_ms = clock_ms() + CALL_TIMEOUT_MS;
     if (w->state == WRITER_FETCHING_CURSOR) return handle_stored_cursor(w, reply->text);

@@ -28,7 +28,7 @@ struct mirror_writer {
     } state;
     bool is_standing_by;
     struct resp_client client;
-    uint32_t server_index; /* The index in m->target.servers of the connection. */
+    uint32_t server_index; /* The index in m->target.link.servers of the connection. */
     uint32_t n_failures;   /* Failures since the last successful batch. */
     /* When to connect or to fetch the cursor again, or when the server counts as hung. */
     uint64_t due_ms;

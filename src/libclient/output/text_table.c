@@ -35,15 +35,9 @@ void text_table_add(struct text_table *table, struct bytes text, enum text_style
         table->cells = realloc_or_exit(table->cells, table->cells_cap * sizeof *table->cells);
     }
     const size_t escaped_max = text.len * UTF8_ESCAPE_BYTES;
-    if (table->text_cap - table->text_len < escaped_max) {
-        table->text_cap = (table->text_len + escaped_max) * 2;
-        table->text = realloc_or_exit(table->text, table->text_cap);
-    }
-    const size_t len = escaped_max == 0
-                           ? 0
-                           : utf8_escape(&text, table->text + table->text_len, escaped_max);
-    table->cells[table->n_cells++] = (struct text_cell){table->text_len, len, style};
-    table->text_len += len;
+    char *escaped = malloc_or_exit(escaped_max + 1);
+    const size_t len = escaped_max == 0 ? 0 : utf8_escape(&text, escaped, escaped_max);
+    table->cells[table->n_cells++] = (struct text_cell){escaped, len, style};
 }
 
 void text_table_addf(struct text_table *table, enum text_style style, const char *format, ...)
@@ -76,10 +70,9 @@ static void print_cell(FILE *out, struct bytes text, size_t width, bool align_ri
     if (!align_right && !is_last) fprintf(out, "%*s", pad, "");
 }
 
-static struct bytes cell_text(const struct text_table *table, const struct text_cell *cell)
+static struct bytes cell_text(const struct text_cell *cell)
 {
-    return cell->len == 0 ? BYTES_OF("-")
-                          : (struct bytes){(const uint8_t *)table->text + cell->offset, cell->len};
+    return cell->len == 0 ? BYTES_OF("-") : (struct bytes){(const uint8_t *)cell->text, cell->len};
 }
 
 /* ---- printing a table, or one section of a split table ---- */
@@ -108,7 +101,7 @@ static void print_row(const struct text_table *table, FILE *out, bool coloured,
         const struct text_column *column = &table->columns[at];
         const enum text_style style = cells == NULL ? STYLE_HEADER : cells[at].style;
         const struct bytes text = cells == NULL ? bytes_of_str(column->header)
-                                                : cell_text(table, &cells[at]);
+                                                : cell_text(&cells[at]);
 
         fprintf(out, "%*s", COLUMN_GAP, "");
         if (style != STYLE_PLAIN) set_text_style(out, coloured, style);
@@ -158,7 +151,7 @@ static void print_one_cell_per_line(const struct text_table *table, FILE *out, b
         if (cell->len == 0 || widths[column] == 0) continue;
         fprintf(out, "  %-*s  ", (int)header_width, table->columns[column].header);
         set_text_style(out, coloured, cell->style);
-        const struct bytes text = cell_text(table, cell);
+        const struct bytes text = cell_text(cell);
         fwrite(text.at, 1, text.len, out);
         set_text_style(out, coloured, STYLE_PLAIN);
         fputc('\n', out);
@@ -283,7 +276,8 @@ void print_wrapped(FILE *out, uint32_t width, uint32_t indent, const char *text)
 
 void text_table_free(struct text_table *table)
 {
+    for (uint32_t i = 0; i < table->n_cells; i++)
+        free(table->cells[i].text);
     free(table->cells);
-    free(table->text);
     *table = (struct text_table){.columns = table->columns, .n_columns = table->n_columns};
 }

@@ -36,7 +36,8 @@ struct text_column {
 };
 
 struct text_cell {
-    size_t offset, len; /* The cell's text within text_table.text. */
+    char *text; /* Escaped, and without a terminating zero. */
+    size_t len;
     enum text_style style;
 };
 
@@ -56,8 +57,6 @@ struct text_table {
     /* Print the optional columns even if the table is too wide. */
     bool show_all;
     struct text_cell *cells;
-    char *text;
-    size_t text_len, text_cap;
 };
 
 /* Returns an empty table with n columns. The `columns` array must outlive the table. */

@@ -206,14 +206,6 @@ static const char *translate_copy_or_move(struct translation *t, const struct by
     return NULL;
 }
 
-static const char *translate_restore_asking(struct translation *t, const struct bytes *args,
-                                            uint32_t n_args)
-{
-    add_args(t, (const struct bytes[]){BYTES_OF("RESTORE")}, 1);
-    add_args(t, args + 1, n_args - 1);
-    return finish_command(t);
-}
-
 /* ---- results that sennit cannot repeat ---- */
 
 static bool has_option(const struct bytes *args, uint32_t n_args, uint32_t from, const char *word)
@@ -245,43 +237,30 @@ static bool needs_copy(const struct command *c, const struct bytes *args, uint32
     return false;
 }
 
-/* Makes the import copy the key args[1]. The emitted command is never executed. */
-static const char *translate_as_copy(struct translation *t, const struct bytes *args,
-                                     uint32_t n_args)
-{
-    (void)n_args;
-    TRANSLATE_EMIT_COMMAND(t, BYTES_OF("DEL"), args[1]);
-    t->needs_copy = true;
-    return NULL;
-}
-
 /* ---- dispatch ---- */
 
-/* The commands of Redis and Valkey that sennit does not have. */
-static const struct foreign_command {
-    const char *name;
-    uint32_t args_min;
-    /* NULL if the command changes nothing that sennit stores. */
-    const char *(*translate)(struct translation *t, const struct bytes *args, uint32_t n_args);
-} foreign_commands[] = {
-    {"replconf", 1, NULL},
-    {"pfdebug", 1, NULL},
-    {"xcfgset", 1, NULL},
-    {"xidmprecord", 1, NULL},
-    {"json.numpowby", 4, translate_as_copy},
-    {"restore-asking", 4, translate_restore_asking},
-};
-
+/* Translates the commands of Redis and Valkey that sennit does not have. */
 static const char *translate_foreign_command(struct translation *t, const struct bytes *args,
                                              uint32_t n_args)
 {
-    for (size_t i = 0; i < sizeof foreign_commands / sizeof *foreign_commands; i++) {
-        const struct foreign_command *row = &foreign_commands[i];
-        if (!bytes_equal_nocase(args[0], row->name)) continue;
-        if (n_args < row->args_min) return TRANSLATE_SYNTAX_ERROR;
-        return row->translate != NULL ? row->translate(t, args, n_args) : NULL;
+    /* These commands change nothing that sennit stores. */
+    static const char *const ignored[] = {"replconf", "pfdebug", "xcfgset", "xidmprecord"};
+
+    for (size_t i = 0; i < sizeof ignored / sizeof *ignored; i++)
+        if (bytes_equal_nocase(args[0], ignored[i])) return NULL;
+    const bool is_restore = bytes_equal_nocase(args[0], "restore-asking");
+    if (!is_restore && !bytes_equal_nocase(args[0], "json.numpowby"))
+        return "sennit does not have this command";
+    if (n_args < 4) return TRANSLATE_SYNTAX_ERROR;
+    if (is_restore) {
+        add_args(t, (const struct bytes[]){BYTES_OF("RESTORE")}, 1);
+        add_args(t, args + 1, n_args - 1);
+        return finish_command(t);
     }
-    return "sennit does not have this command";
+    /* The import copies the key args[1]. The emitted command is never executed. */
+    TRANSLATE_EMIT_COMMAND(t, BYTES_OF("DEL"), args[1]);
+    t->needs_copy = true;
+    return NULL;
 }
 
 const char *translate_command(struct translation *t, const struct command *c,

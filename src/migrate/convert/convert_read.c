@@ -12,6 +12,7 @@
 
 #include "host/config/text_file.h"
 #include "host/os/allocation.h"
+#include "host/os/file_io.h"
 #include "migrate/convert/convert_state.h"
 #include "resp/parse.h"
 
@@ -181,21 +182,14 @@ static void parse_acl_line(struct config_conversion *c, const struct conf_positi
 /* Appends the decoded text of a file to `out`. Returns NULL, or an error message. */
 static const char *load_file_text(struct config_conversion *c, const char *path, struct buf *out)
 {
-    enum { READ_CHUNK_BYTES = 64 << 10 };
     struct buf raw = buf_new(c->mem);
-    const char *why = NULL;
-    FILE *f = fopen(path, "rbe");
+    const int fd = open(path, O_RDONLY | O_CLOEXEC);
 
-    if (f == NULL) return strerror(errno);
-    while (why == NULL && !feof(f)) {
-        buf_reserve(&raw, READ_CHUNK_BYTES);
-        raw.len += fread(raw.at + raw.len, 1, READ_CHUNK_BYTES, f);
-        if (ferror(f)) why = strerror(errno);
-        if (c->bytes_read + raw.len > BYTES_MAX)
-            why = "the config files are too large: at most 8 MB in total";
-    }
-    fclose(f);
+    if (fd < 0) return strerror(errno);
+    const char *why = read_fully(fd, &raw, BYTES_MAX) ? NULL : strerror(errno);
+    close(fd);
     c->bytes_read += raw.len;
+    if (c->bytes_read > BYTES_MAX) why = "the config files are too large: at most 8 MB in total";
     buf_reserve(out, TEXT_DECODED_BYTES_MAX(raw.len) + 1);
     if (why == NULL) why = text_file_decode(buf_bytes(&raw), out->at, &out->len);
     buf_free(&raw);

@@ -219,47 +219,37 @@ static bool syncs_every_write(struct config_conversion *c)
     return convert_get_bool(c, "appendonly", false) && strcasecmp(when, "always") == 0;
 }
 
-static void append_multi_options(struct config_conversion *c, const char *durability, int64_t acks)
-{
-    buf_putf(&c->keyspace_command, "MODE multi DURABILITY %s", durability);
-    convert_warn(c, convert_find_line(c, "active-replica"),
-                 "the KEYSPACE command sets MODE multi, where concurrent writes to a collection or "
-                 "a counter merge; add CONFLICT lww to keep only the later write");
-    if (acks > 0)
-        convert_warn(c, convert_find_line(c, "min-replicas-to-write"),
-                     "not translated, because a write in MODE multi waits for no other replica");
-}
-
-static void append_primary_options(struct config_conversion *c, const char *durability,
-                                   int64_t acks)
-{
-    buf_putf(&c->keyspace_command, "MODE primary READ leader DURABILITY %s", durability);
-    if (acks == 0) {
-        buf_putf(&c->keyspace_command, " ACK async");
-    } else {
-        buf_putf(&c->keyspace_command, " ACK %d REPLICAS %d", (int)acks, acks > 2 ? 5 : 3);
-        convert_warn(c, convert_find_line(c, "min-replicas-to-write"),
-                     "with ACK %d, writes need %d servers; add the servers before you "
-                     "run the KEYSPACE command",
-                     (int)acks, (int)acks + 1);
-    }
-}
-
 static void append_keyspace_command(struct config_conversion *c)
 {
     static const char *const directives[] = {"appendonly", "appendfsync", "min-replicas-to-write",
                                              "min-replicas-max-lag", "active-replica"};
     const char *durability = syncs_every_write(c) ? "fsync" : "memory";
-    int64_t acks = convert_get_number(c, "min-replicas-to-write", INT32_MAX, 0);
+    struct buf *out = &c->keyspace_command;
+    int acks = (int)convert_get_number(c, "min-replicas-to-write", INT32_MAX, 0);
 
     if (convert_get_number(c, "min-replicas-max-lag", INT32_MAX, 10) == 0) acks = 0;
     if (acks > ACK_MAX) acks = ACK_MAX;
-    buf_putf(&c->keyspace_command, "KEYSPACE ALTER default ");
-    if (convert_get_bool(c, "active-replica", false))
-        append_multi_options(c, durability, acks);
-    else
-        append_primary_options(c, durability, acks);
-    buf_put_u8(&c->keyspace_command, '\n');
+    buf_putf(out, "KEYSPACE ALTER default ");
+    if (convert_get_bool(c, "active-replica", false)) {
+        buf_putf(out, "MODE multi DURABILITY %s\n", durability);
+        convert_warn(
+            c, convert_find_line(c, "active-replica"),
+            "the KEYSPACE command sets MODE multi, where concurrent writes to a "
+            "collection or a counter merge; add CONFLICT lww to keep only the later write");
+        if (acks > 0)
+            convert_warn(
+                c, convert_find_line(c, "min-replicas-to-write"),
+                "not translated, because a write in MODE multi waits for no other replica");
+    } else if (acks == 0) {
+        buf_putf(out, "MODE primary READ leader DURABILITY %s ACK async\n", durability);
+    } else {
+        buf_putf(out, "MODE primary READ leader DURABILITY %s ACK %d REPLICAS %d\n", durability,
+                 acks, acks > 2 ? 5 : 3);
+        convert_warn(c, convert_find_line(c, "min-replicas-to-write"),
+                     "with ACK %d, writes need %d servers; add the servers before you "
+                     "run the KEYSPACE command",
+                     acks, acks + 1);
+    }
     for (size_t i = 0; i < sizeof directives / sizeof *directives; i++)
         convert_mark_translated(c, directives[i]);
 }

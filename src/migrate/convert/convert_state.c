@@ -73,28 +73,17 @@ bool conf_line_is_overridden(const struct redis_conf_line *line)
     return false;
 }
 
-static const struct redis_directive *directive_by_name(const char *name)
-{
-    const struct redis_directive *d = redis_directive_find(
-        (struct bytes){(const uint8_t *)name, strcspn(name, " ")});
-
-    check(d != NULL);
-    return d;
-}
-
-static struct redis_conf_line *find_first_line(struct redis_conf_line *line,
-                                               const struct redis_directive *d)
-{
-    while (line != NULL && line->directive != d)
-        line = line->next;
-    return line;
-}
-
 struct redis_conf_line *convert_next_line(const struct config_conversion *c,
                                           const struct redis_conf_line *after, const char *name)
 {
-    return after != NULL ? find_first_line(after->next, after->directive)
-                         : find_first_line(c->lines, directive_by_name(name));
+    const struct bytes word = {(const uint8_t *)name, strcspn(name, " ")};
+    const struct redis_directive *d = after != NULL ? after->directive : redis_directive_find(word);
+    struct redis_conf_line *line = after != NULL ? after->next : c->lines;
+
+    check(d != NULL);
+    while (line != NULL && line->directive != d)
+        line = line->next;
+    return line;
 }
 
 static struct redis_conf_line *find_last_line(const struct config_conversion *c, const char *name)

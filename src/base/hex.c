@@ -42,3 +42,13 @@ bool hex_parse_number(struct bytes text, size_t n_digits, uint64_t *out)
     *out = v;
     return true;
 }
+
+bool hex_read(struct cursor *in, size_t n_digits, uint32_t *out)
+{
+    for (*out = 0; n_digits > 0 && in->at < in->end; n_digits--, in->at++) {
+        const int digit = hex_digit_value(*in->at >= 'A' ? *in->at | 0x20 : *in->at);
+        if (digit < 0) break;
+        *out = *out << 4 | (uint32_t)digit;
+    }
+    return n_digits == 0;
+}

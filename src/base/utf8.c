@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Decodes UTF-8 as defined by RFC 3629. See utf8.h. */
+/* Decodes and encodes UTF-8 as defined by RFC 3629. See utf8.h. */
 #include "base/utf8.h"
 
 #include <string.h>
@@ -24,6 +24,17 @@ size_t utf8_decode(struct bytes in, uint32_t *code)
     if (v < min_code[len] || v > 0x10ffff || (v >= 0xd800 && v <= 0xdfff)) return 0;
     *code = v;
     return len;
+}
+
+size_t utf8_encode(uint8_t *out, uint32_t code)
+{
+    static const uint8_t first_bits[] = {0, 0xc0, 0xe0, 0xf0};
+    const size_t more = code < 0x80 ? 0 : code < 0x800 ? 1 : code < 0x10000 ? 2 : 3;
+
+    out[0] = (uint8_t)(first_bits[more] | code >> 6 * more);
+    for (size_t i = 1; i <= more; i++)
+        out[i] = (uint8_t)(0x80 | (code >> 6 * (more - i) & 0x3f));
+    return more + 1;
 }
 
 bool utf8_is_control(uint32_t code)

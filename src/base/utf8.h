@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Decodes UTF-8, and escapes arbitrary bytes for a log or a terminal.
+/* Decodes and encodes UTF-8, and escapes arbitrary bytes for a log or a terminal.
  *
  * Keys, client names and the texts of other servers may contain any bytes. Printed as
  * they are, such bytes could start a false log line, send commands to a terminal, or
@@ -12,6 +12,8 @@
  * bytes. Returns 0 if `in` does not start with a valid character: the encoding is
  * truncated or overlong, or stands for a surrogate or a value above U+10FFFF. */
 size_t utf8_decode(struct bytes in, uint32_t *code);
+/* Writes the character `code` to `out`, and returns its length, which is at most 4 bytes. */
+size_t utf8_encode(uint8_t *out, uint32_t code);
 /* Returns whether a character controls the display instead of being displayed. Those are
  * the C0 and C1 controls, DEL, the line separators and the bidirectional controls. */
 bool utf8_is_control(uint32_t code);

@@ -7,6 +7,7 @@
 #include <string.h>
 
 #include "base/check.h"
+#include "base/hex.h"
 #include "base/text.h"
 
 enum {
@@ -330,14 +331,6 @@ static bool is_space(uint8_t c)
     return c == ' ' || (c >= '\t' && c <= '\r');
 }
 
-static int hex_digit_value(uint8_t c)
-{
-    if (c >= '0' && c <= '9') return c - '0';
-    if (c >= 'a' && c <= 'f') return c - 'a' + 10;
-    if (c >= 'A' && c <= 'F') return c - 'A' + 10;
-    return -1;
-}
-
 static uint8_t unescape(uint8_t c)
 {
     switch (c) {
@@ -359,10 +352,11 @@ static bool parse_quoted_string(struct cursor *in, uint8_t quote, struct buf *ou
     while (in->at < in->end && *in->at != quote) {
         const uint8_t *c = in->at;
         const size_t left = cursor_remaining(in);
+        uint32_t byte;
 
         if (quote == '"' && c[0] == '\\' && left >= 4 && c[1] == 'x' &&
-            hex_digit_value(c[2]) >= 0 && hex_digit_value(c[3]) >= 0) {
-            buf_put_u8(out, (uint8_t)(hex_digit_value(c[2]) * 16 + hex_digit_value(c[3])));
+            hex_read(&(struct cursor){c + 2, in->end}, 2, &byte)) {
+            buf_put_u8(out, (uint8_t)byte);
             in->at += 4;
         } else if (quote == '"' && c[0] == '\\' && left >= 2) {
             buf_put_u8(out, unescape(c[1]));

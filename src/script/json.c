@@ -9,6 +9,8 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "base/hex.h"
+#include "base/utf8.h"
 #include "script/sandbox.h"
 #include "script/string_builder.h"
 
@@ -337,46 +339,22 @@ static int raise_unexpected_token(const struct json_parser *s, const char *expec
                       (int)(s->token - s->text) + 1);
 }
 
-/* Returns the value of the four hexadecimal digits at `at`, or -1 if they are invalid. */
-static int32_t parse_hex4(const char *at)
-{
-    int32_t v = 0;
-
-    for (int i = 0; i < 4; i++) {
-        const char c = at[i], l = (char)(c | 0x20);
-        const bool digit = c >= '0' && c <= '9';
-        if (!digit && (l < 'a' || l > 'f')) return -1;
-        v = v * 16 + (digit ? c - '0' : l - 'a' + 10);
-    }
-    return v;
-}
-
-static char *put_utf8(char *to, uint32_t c)
-{
-    const int n_continuation = c < 0x80 ? 0 : c < 0x800 ? 1 : c < 0x10000 ? 2 : 3;
-    static const uint8_t first[] = {0, 0xc0, 0xe0, 0xf0};
-
-    *to++ = (char)(first[n_continuation] | c >> 6 * n_continuation);
-    for (int i = n_continuation - 1; i >= 0; i--)
-        *to++ = (char)(0x80 | (c >> 6 * i & 0x3f));
-    return to;
-}
-
 /* Decodes the `\uXXXX` escape or surrogate pair at `*at` into UTF-8 at `to`. Returns the
  * end of the output, or NULL if the escape is invalid. */
-static char *decode_unicode_escape(const char **at, char *to)
+static char *decode_unicode_escape(const char **at, const char *end, char *to)
 {
-    int32_t c = parse_hex4(*at + 2);
+    struct cursor in = {(const uint8_t *)*at + 2, (const uint8_t *)end};
+    uint32_t c, low;
 
-    if (c < 0 || (c & 0xfc00) == 0xdc00) return NULL;
-    *at += 6;
+    if (!hex_read(&in, 4, &c) || (c & 0xfc00) == 0xdc00) return NULL;
     if ((c & 0xfc00) == 0xd800) {
-        const int32_t low = (*at)[0] == '\\' && (*at)[1] == 'u' ? parse_hex4(*at + 2) : -1;
-        if (low < 0 || (low & 0xfc00) != 0xdc00) return NULL;
-        *at += 6;
+        if (in.at[0] != '\\' || in.at[1] != 'u') return NULL;
+        in.at += 2;
+        if (!hex_read(&in, 4, &low) || (low & 0xfc00) != 0xdc00) return NULL;
         c = 0x10000 + ((c & 0x3ff) << 10 | (low & 0x3ff));
     }
-    return put_utf8(to, (uint32_t)c);
+    *at = (const char *)in.at;
+    return to + utf8_encode((uint8_t *)to, c);
 }
 
 static enum json_token parse_json_string(struct json_parser *s)
@@ -399,7 +377,7 @@ static enum json_token parse_json_string(struct json_parser *s)
             *to++ = *at++;
         } else if (at[1] == 'u') {
             const char *escape = at;
-            to = decode_unicode_escape(&at, to);
+            to = decode_unicode_escape(&at, s->end, to);
             if (to == NULL) return invalid_token(s, escape, "invalid unicode escape code");
         } else {
             *to = (uint8_t)at[1] < 128 ? unescaped[(uint8_t)at[1]] : 0;

@@ -5,38 +5,18 @@
 #include <math.h>
 #include <stdlib.h>
 
+#include "base/hex.h"
 #include "base/in_steps.h"
 #include "base/utf8.h"
 
 /* ---- strings ---- */
-
-static bool read_four_hex_digits(struct cursor *in, uint32_t *code)
-{
-    *code = 0;
-    for (int i = 0; i < 4; i++, in->at++) {
-        if (in->at == in->end) return false;
-        const uint32_t letter = (*in->at | 0x20u) - 'a';
-        if (!json_is_at_digit(in) && letter > 5) return false;
-        *code = *code << 4 | (json_is_at_digit(in) ? *in->at - (uint32_t)'0' : letter + 10);
-    }
-    return true;
-}
-
-static void put_utf8(struct buf *out, uint32_t code)
-{
-    static const uint8_t first_bits[] = {0, 0xc0, 0xe0, 0xf0};
-    uint32_t more = code < 0x80 ? 0 : code < 0x800 ? 1 : code < 0x10000 ? 2 : 3;
-
-    buf_put_u8(out, (uint8_t)(first_bits[more] | code >> 6 * more));
-    while (more-- > 0)
-        buf_put_u8(out, (uint8_t)(0x80 | (code >> 6 * more & 0x3f)));
-}
 
 /* Decodes the escape whose backslash has just been read. */
 static const char *read_escape(struct cursor *in, char quote, struct buf *out)
 {
     static const char letters[] = "\\/bfnrt", meanings[] = "\\/\b\f\n\r\t";
     uint32_t code, low;
+    uint8_t encoded[4];
 
     if (in->at == in->end) return "EOF while parsing a string";
     const char *letter = memchr(letters, *in->at, sizeof letters - 1);
@@ -45,14 +25,14 @@ static const char *read_escape(struct cursor *in, char quote, struct buf *out)
         in->at++;
         return NULL;
     }
-    if (!json_skip_byte(in, 'u') || !read_four_hex_digits(in, &code)) return "invalid escape";
+    if (!json_skip_byte(in, 'u') || !hex_read(in, 4, &code)) return "invalid escape";
     if (code >= 0xd800 && code < 0xe000) {
         if (code >= 0xdc00 || !json_skip_byte(in, '\\') || !json_skip_byte(in, 'u') ||
-            !read_four_hex_digits(in, &low) || low < 0xdc00 || low >= 0xe000)
+            !hex_read(in, 4, &low) || low < 0xdc00 || low >= 0xe000)
             return "unpaired surrogate in hex escape";
         code = 0x10000 + ((code - 0xd800) << 10) + (low - 0xdc00);
     }
-    put_utf8(out, code);
+    buf_put(out, encoded, utf8_encode(encoded, code));
     return NULL;
 }
 

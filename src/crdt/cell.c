@@ -6,6 +6,7 @@
 #include "crdt/cell.h"
 
 #include "base/hash.h"
+#include "base/minmax.h"
 #include "crdt/lifetime.h"
 #include "crdt/renewal.h"
 
@@ -146,15 +147,11 @@ static bool decode_seen_dot(struct cursor *in, const struct cell_write *w, struc
 /* Decodes the blob of a WRITE_PUT, which holds a merge rule or `ttl_extended_at_ms`. */
 static bool decode_put_option(struct cursor *in, struct seen_element *out)
 {
-    uint64_t ms;
-
     out->ttl_extended_at_ms = 0;
     if (!get_blob(in, &out->rule)) return false;
-    if (out->rule.len != 1 + sizeof ms || merge_rule_kind(out->rule) != MERGE_NONE)
+    if (out->rule.len != 1 + sizeof(uint64_t) || merge_rule_kind(out->rule) != MERGE_NONE)
         return merge_rule_is_valid(out->rule);
-    struct cursor time = cursor_of((struct bytes){out->rule.at + 1, sizeof ms});
-    if (!get_u64(&time, &ms)) return false;
-    out->ttl_extended_at_ms = (int64_t)ms;
+    out->ttl_extended_at_ms = (int64_t)load_u64le(out->rule.at + 1);
     return out->ttl_extended_at_ms > 0;
 }
 
@@ -718,10 +715,8 @@ bool cell_visible_state(const struct cell *c, int64_t now_ms, struct visible_sta
     int64_t last = INT64_MIN;
 
     *out = (struct visible_state){.value = reg_visible_version(&c->reg, now_ms)};
-    for (uint32_t i = 0; i < c->reg.n; i++) {
-        const int64_t expires_at_ms = cell_version_expires_at_ms(c, &c->reg.at[i]);
-        if (expires_at_ms > last) last = expires_at_ms;
-    }
+    for (uint32_t i = 0; i < c->reg.n; i++)
+        last = max_i64(last, cell_version_expires_at_ms(c, &c->reg.at[i]));
     for (uint32_t i = 0; i < c->counter.n; i++) {
         const int64_t expires_at_ms = cell_row_expires_at_ms(c, &c->counter.at[i]);
         if (expires_at_ms > last) last = expires_at_ms;
@@ -779,27 +774,20 @@ bool cell_counts_as_key(const struct cell *c)
  * version must override them. */
 static int64_t version_needed_until_ms(const struct cell *c, const struct value_version *v)
 {
-    const int64_t expires_at_ms = cell_version_expires_at_ms(c, v), written = v->time / 1000;
-
-    return expires_at_ms > written ? expires_at_ms : written;
+    return max_i64(cell_version_expires_at_ms(c, v), v->time / 1000);
 }
 
 int64_t cell_next_cleanup_ms(const struct cell *c, int64_t now_ms)
 {
     int64_t earliest_ms = INT64_MAX;
 
-    for (uint32_t i = 0; i < c->reg.n; i++) {
-        const int64_t needed = version_needed_until_ms(c, &c->reg.at[i]);
-        if (needed < earliest_ms) earliest_ms = needed;
-    }
-    for (uint32_t i = 0; i < c->counter.n; i++) {
-        const int64_t expires_at_ms = cell_row_expires_at_ms(c, &c->counter.at[i]);
-        if (expires_at_ms < earliest_ms) earliest_ms = expires_at_ms;
-    }
-    for (uint32_t i = 0; i < c->lifetime_expiries.n; i++) {
-        const int64_t needed = lifetime_needed_until_ms(c, &c->lifetime_expiries.at[i]);
-        if (needed < earliest_ms) earliest_ms = needed;
-    }
+    for (uint32_t i = 0; i < c->reg.n; i++)
+        earliest_ms = min_i64(earliest_ms, version_needed_until_ms(c, &c->reg.at[i]));
+    for (uint32_t i = 0; i < c->counter.n; i++)
+        earliest_ms = min_i64(earliest_ms, cell_row_expires_at_ms(c, &c->counter.at[i]));
+    for (uint32_t i = 0; i < c->lifetime_expiries.n; i++)
+        earliest_ms = min_i64(earliest_ms,
+                              lifetime_needed_until_ms(c, &c->lifetime_expiries.at[i]));
     if (earliest_ms == INT64_MAX) return 0;
     return earliest_ms > now_ms ? earliest_ms : now_ms;
 }

@@ -6,6 +6,7 @@
 #include <stdlib.h>
 
 #include "base/hash.h"
+#include "base/minmax.h"
 #include "crdt/creations.h"
 #include "crdt/renewal.h"
 
@@ -223,8 +224,7 @@ static void keep_concurrent_edits(struct bitmap_merge *m)
 
 static void copy_bits(uint8_t *to, struct bytes from, struct bit_range bits)
 {
-    const uint64_t limit = (uint64_t)from.len * 8;
-    const uint64_t end = bits.from + bits.n < limit ? bits.from + bits.n : limit;
+    const uint64_t end = min_u64(bits.from + bits.n, (uint64_t)from.len * 8);
 
     for (uint64_t bit = bits.from; bit < end;) {
         const uint64_t i = bit / 8, n_full_bytes = bit % 8 == 0 ? (end - bit) / 8 : 0;
@@ -325,10 +325,9 @@ static bool advance_editor_times(struct edit_history *h, struct editor to)
 
     if (i == SERVERS_MAX) return false;
     if (i == h->n_editors) h->editors[h->n_editors++] = to;
-    if (h->editors[i].last_edit_time < to.last_edit_time)
-        h->editors[i].last_edit_time = to.last_edit_time;
-    if (h->editors[i].last_dropped_time < to.last_dropped_time)
-        h->editors[i].last_dropped_time = to.last_dropped_time;
+    h->editors[i].last_edit_time = max_i64(h->editors[i].last_edit_time, to.last_edit_time);
+    h->editors[i].last_dropped_time = max_i64(h->editors[i].last_dropped_time,
+                                              to.last_dropped_time);
     return true;
 }
 

@@ -2,6 +2,8 @@
 /* Implements the lifetimes described in lifetime.h. */
 #include "crdt/lifetime.h"
 
+#include "base/minmax.h"
+
 /* The lifetime that stands for the counter rows from below feature level 6, which have no time. */
 enum { LIFETIME_OF_OLD_ROWS = LIFETIME_BY_SET };
 
@@ -246,11 +248,9 @@ int64_t lifetime_field_expiry_ms(const struct cell *c)
 
 static int64_t expiry_needed_until_ms(const struct cell *c, const struct part_expiry *d)
 {
-    const int64_t of_parts = parts_expire_at_ms(c, d->part.n);
     const int64_t own = applies_without_part(d) ? until_ms_of(d) : INT64_MIN;
-    const int64_t last = of_parts > own ? of_parts : own;
 
-    return last > d->time / 1000 ? last : d->time / 1000;
+    return max_i64(max_i64(parts_expire_at_ms(c, d->part.n), own), d->time / 1000);
 }
 
 int64_t lifetime_needed_until_ms(const struct cell *c, const struct part_expiry *d)

@@ -266,9 +266,7 @@ void change_finish(struct tree_change *c)
         d--;
     if (d > 0) update_ancestor_counts(c, d);
     /* The root's only child may now be small enough to become the root. */
-    if (d > 0 && step->page.n == 1) {
-        buf_set(&c->page, c->t->root);
-    }
+    if (d > 0 && step->page.n == 1) buf_set(&c->page, c->t->root);
     if (d == 0 || step->page.n == 1) write_root(c);
     c->t->count += (uint64_t)c->count_delta;
     change_free(c);

@@ -2,20 +2,13 @@
 /* Stores, loads and drops large values. See external_value.h. */
 #include "tree/external_value.h"
 
-static struct bytes encode_varint_pair(uint8_t scratch[EXTERNAL_REF_BYTES_MAX], uint64_t a,
-                                       uint64_t b)
-{
-    const size_t len = store_varint(scratch, a);
-
-    return (struct bytes){scratch, len + store_varint(scratch + len, b)};
-}
-
 struct bytes external_value_put(struct tree *t, struct bytes value,
                                 uint8_t scratch[EXTERNAL_REF_BYTES_MAX])
 {
-    t->last_page_number++;
+    const size_t len = store_varint(scratch, ++t->last_page_number);
+
     t->pages->put(t->pages->ctx, t->last_page_number, value, true);
-    return encode_varint_pair(scratch, t->last_page_number, value.len);
+    return (struct bytes){scratch, len + store_varint(scratch + len, value.len)};
 }
 
 static uint64_t decode_external_ref(const struct page_entry *e, uint64_t *len)

@@ -486,7 +486,7 @@ enum crdt_work crdt_bulk_next_work(const struct crdt_collection *b)
 
 /* ---- encoding ---- */
 
-/* This server encoded the record itself, so the next three functions cannot fail. */
+/* This server encoded the record itself, so the next two functions cannot fail. */
 static inline uint64_t read_varint(struct cursor *in)
 {
     uint64_t v;
@@ -501,13 +501,6 @@ static struct bytes read_blob(struct cursor *in)
 
     check(get_blob(in, &blob));
     return blob;
-}
-
-static void read_blob_into_buf(struct cursor *in, struct buf *out)
-{
-    const struct bytes blob = read_blob(in);
-
-    buf_put(out, blob.at, blob.len);
 }
 
 static void encode_spans(struct buf *out, const struct crdt_collection_tree *t)
@@ -565,7 +558,7 @@ static void decode_pending_writes(struct cursor *in, struct crdt_collection *b)
     bulk->index.v = read_varint(in);
     bulk->applied_at.ms = (int64_t)read_varint(in);
     bulk->pass_upto = read_varint(in);
-    read_blob_into_buf(in, &bulk->pass_cursor);
+    buf_set(&bulk->pass_cursor, read_blob(in));
 }
 
 static void encode_survivor_scan(struct buf *out, const struct survivor_scan *scan)
@@ -588,7 +581,7 @@ static void decode_survivor_scan(struct cursor *in, struct crdt_collection *b)
     struct survivor_scan *scan = b->bulk.scan = survivor_scan_new(b, type, &none);
     scan->is_done = read_varint(in) != 0;
     check(bulk_write_decode(in, &scan->write));
-    read_blob_into_buf(in, &scan->cursor);
+    buf_set(&scan->cursor, read_blob(in));
     crdt_tree_close(&scan->survivors);
     crdt_tree_open(b, &scan->survivors, read_blob(in));
     decode_spans(in, &scan->survivors);

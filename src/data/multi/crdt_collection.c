@@ -223,8 +223,7 @@ bool crdt_collection_next_cleanup(const struct crdt_collection *b, struct buf *s
     tree_seek(&w, &b->cells.c.tree, (struct bytes){&part, 1});
     const bool found = tree_next(&w, &e);
     if (found) {
-        scratch->len = 0;
-        buf_put(scratch, e.key.at + CLEANUP_NAME_AT, e.key.len - CLEANUP_NAME_AT);
+        buf_set(scratch, (struct bytes){e.key.at + CLEANUP_NAME_AT, e.key.len - CLEANUP_NAME_AT});
         first->name = decode_cell_name(scratch->at, scratch->len);
         first->cleanup_ms = (int64_t)load_u64be(e.key.at + 1);
         first->index.v = load_u64le(e.value.at);
@@ -267,8 +266,7 @@ bool crdt_collection_first_hidden(const struct crdt_collection *b, enum item_typ
     tree_seek(&w, &b->cells.c.tree, buf_bytes(scratch));
     const bool found = tree_next(&w, &e) && e.key.at[0] == HIDDEN_PART && e.key.at[1] == type;
     if (found) {
-        scratch->len = 0;
-        buf_put(scratch, e.key.at + HIDDEN_FIELD_AT, e.key.len - HIDDEN_FIELD_AT);
+        buf_set(scratch, (struct bytes){e.key.at + HIDDEN_FIELD_AT, e.key.len - HIDDEN_FIELD_AT});
         *out = (struct crdt_hidden_element){{type, buf_bytes(scratch)},
                                             (int64_t)load_u64be(e.key.at + 2),
                                             (int64_t)load_u64le(e.value.at)};
@@ -377,8 +375,7 @@ bool crdt_collection_pop_reset(struct crdt_collection *b, struct buf *scratch,
     if (!b->bulk.has_resets) return false;
     tree_seek(&w, &b->cells.c.tree, (struct bytes){&part, 1});
     check(tree_next(&w, &e) && e.key.at[0] == RESET_PART);
-    scratch->len = 0;
-    buf_put(scratch, e.key.at + 1, e.key.len - 1);
+    buf_set(scratch, (struct bytes){e.key.at + 1, e.key.len - 1});
     tree_iter_close(&w);
     *name = decode_cell_name(scratch->at, scratch->len);
     remove_from_reset_index(b, *name);

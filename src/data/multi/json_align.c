@@ -3,6 +3,7 @@
 #include "data/multi/json_align.h"
 
 #include "base/hash.h"
+#include "base/minmax.h"
 #include "data/json/walk.h"
 
 /* The best matching is computed for at most this many elements of each array at a time. */
@@ -51,8 +52,7 @@ static void align_window(struct alignment *a, struct mem *mem)
 {
     const uint64_t *old = a->old.at + a->old_from, *new = a->new.at + a->new_from;
     const size_t old_left = a->old.n - a->old_from, new_left = a->new.n - a->new_from;
-    const size_t n = old_left < WINDOW ? old_left : WINDOW,
-                 m = new_left < WINDOW ? new_left : WINDOW;
+    const size_t n = min_u64(old_left, WINDOW), m = min_u64(new_left, WINDOW);
     const size_t limit = n == old_left && m == new_left ? WINDOW : WINDOW / 2;
     const size_t row = m + 1, bytes = (n + 1) * row * sizeof(uint32_t);
     /* best[i * row + k] is the most matches among the elements from old[i] and new[k] on. */

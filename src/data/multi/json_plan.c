@@ -57,11 +57,6 @@ static void add_header(struct planner *p, enum json_write_kind kind, struct byte
     add_write(p, kind, key, buf_bytes(&p->value));
 }
 
-static void remove_node(struct planner *p, const struct json_node *old)
-{
-    add_write(p, JSON_WRITE_REMOVE, json_node_key(old), BYTES_OF(""));
-}
-
 /* ---- Array elements ---- */
 
 /* Assigns identities to the elements of one array. The map has each identity that is in use, and
@@ -81,12 +76,6 @@ static uint64_t next_identity(struct hmap *used, uint64_t fingerprint)
 static bool has_identities(const struct planner *p)
 {
     return p->options.has_generations && !p->options.is_literal && !p->options.writes_new_root;
-}
-
-static struct json_gap gap_between(const struct planner *p, struct bytes children_start,
-                                   struct bytes low, struct bytes high)
-{
-    return (struct json_gap){children_start, low, high, p->mem};
 }
 
 static struct bytes position_of(struct bytes key)
@@ -150,8 +139,8 @@ static void open_new_container(struct planner *p, struct bytes key, const struct
 
     *out = (struct open_container){
         json_prefix_of(key, node->kind, generation), {.start = buf_new(p->mem)}, hmap_new(p->mem)};
-    const struct json_gap all = gap_between(p, json_children_start(&out->prefix), BYTES_OF(""),
-                                            BYTES_OF(""));
+    const struct json_gap all = {json_children_start(&out->prefix), BYTES_OF(""), BYTES_OF(""),
+                                 p->mem};
     uint64_t next_order = node->kind == JSON_OBJECT ? length : 0;
 
     if (node->kind == JSON_ARRAY && length > 0 && has_identities(p)) {
@@ -220,22 +209,6 @@ static void write_value(struct planner *p, struct bytes key, const struct json_n
     buf_free(&child);
 }
 
-/* Writes `count` elements of the input's `array`, from index `first` on, and frees the run. */
-static void write_run(struct planner *p, struct json_run *run, const struct json_node *array,
-                      uint64_t first, uint64_t count)
-{
-    struct buf key = buf_new(p->mem);
-    struct json_node node;
-
-    for (uint64_t i = 0; i < count; i++) {
-        json_run_set_key(&key, run, i);
-        p->input->ops->elements(p->input, array, first + i, 1, &node);
-        write_value(p, buf_bytes(&key), &node, 0, 0);
-    }
-    buf_free(&key);
-    buf_free(&run->start);
-}
-
 /* ---- Replacing ---- */
 
 static bool is_same_scalar(const struct json_node *a, const struct json_node *b)
@@ -279,7 +252,8 @@ static void compare_objects(struct planner *p, const struct container_pair *pair
     stored->ops->members(stored, &pair->old, &members);
     for (size_t at = 0; at < members.len; at += sizeof other) {
         const struct json_node *old = (const void *)(members.at + at);
-        if (!p->input->ops->member(p->input, &pair->new, old->name, &other)) remove_node(p, old);
+        if (!p->input->ops->member(p->input, &pair->new, old->name, &other))
+            add_write(p, JSON_WRITE_REMOVE, json_node_key(old), BYTES_OF(""));
     }
     members.len = 0;
     p->input->ops->members(p->input, &pair->new, &members);
@@ -362,10 +336,11 @@ static bool replace_elements(struct planner *p, struct array_comparison *c, size
                                                                             : JSON_WRITE_REMOVE,
                   json_node_key(&c->old.nodes[c->old_at]), BYTES_OF(""));
     if (c->new_at == new_end) return true;
+    const struct bytes high = old_end < c->old.prints.n
+                                  ? position_of(json_node_key(&c->old.nodes[old_end]))
+                                  : BYTES_OF("");
     struct json_run run = json_run_begin_stored(
-        gap_between(p, json_children_start(&prefix), c->last_position,
-                    old_end < c->old.prints.n ? position_of(json_node_key(&c->old.nodes[old_end]))
-                                              : BYTES_OF("")));
+        (struct json_gap){json_children_start(&prefix), c->last_position, high, p->mem});
     const bool fits = run.start.len + JSON_POSITION_SUFFIX_MAX <=
                       (p->options.has_generations ? SHORT_POSITION_MAX : JSON_POSITION_MAX);
     struct buf key = buf_new(p->mem);
@@ -512,17 +487,24 @@ static void plan_insert(struct planner *p, const struct json_key *key, const str
                         const struct json_node *elements)
 {
     const struct bytes children_start = {key->header.at, key->header.len + 1};
-    struct buf low = buf_new(p->mem), high = buf_new(p->mem);
+    struct buf low = buf_new(p->mem), high = buf_new(p->mem), new_key = buf_new(p->mem);
+    struct json_node node;
 
     find_neighbour(p, edit->tree_key, children_start, tree_prev, &low);
     find_neighbour(p, edit->tree_key, children_start, tree_next, &high);
-    const struct json_gap gap = gap_between(p, children_start, buf_bytes(&low), buf_bytes(&high));
+    const struct json_gap gap = {children_start, buf_bytes(&low), buf_bytes(&high), p->mem};
     const uint64_t seed = p->options.shares_positions ? 0 : p->options.seed;
     struct json_run run = p->options.has_generations && low.len > 0 && high.len > 0
                               ? json_run_begin_nested(gap, edit->count, seed,
                                                       (uint16_t)(p->options.writer >> 32))
                               : json_run_begin(gap, edit->count, seed);
-    write_run(p, &run, elements, 0, edit->count);
+    for (uint64_t i = 0; i < edit->count; i++) {
+        json_run_set_key(&new_key, &run, i);
+        p->input->ops->elements(p->input, elements, i, 1, &node);
+        write_value(p, buf_bytes(&new_key), &node, 0, 0);
+    }
+    buf_free(&new_key);
+    buf_free(&run.start);
     buf_free(&low);
     buf_free(&high);
 }

@@ -120,21 +120,20 @@ static uint32_t bytes_for(uint64_t index)
     return n;
 }
 
-struct json_run json_run_begin(struct json_gap gap, uint64_t count, uint64_t seed)
-{
-    struct json_run run = new_run(gap);
-
-    put_prefix_between(&run.start, gap);
-    put_id(&run.start, gap, seed);
-    run.index_bytes = bytes_for(count - 1);
-    return run;
-}
-
 struct json_run json_run_begin_stored(struct json_gap gap)
 {
     struct json_run run = new_run(gap);
 
     put_prefix_between(&run.start, gap);
+    return run;
+}
+
+struct json_run json_run_begin(struct json_gap gap, uint64_t count, uint64_t seed)
+{
+    struct json_run run = json_run_begin_stored(gap);
+
+    put_id(&run.start, gap, seed);
+    run.index_bytes = bytes_for(count - 1);
     return run;
 }
 

@@ -11,6 +11,8 @@
  * start of a branch, and $ at the end of a branch. */
 #include "data/json/path/iregexp.h"
 
+#include "data/json/text/token.h"
+
 enum { COUNT_MAX = UINT16_MAX, END = -1 };
 
 static int peek(const struct cursor *in, size_t ahead)
@@ -23,13 +25,6 @@ static bool is_one_of(int c, const char *set)
     return c > 0 && c <= UINT8_MAX && strchr(set, c) != NULL;
 }
 
-static bool skip_char(struct cursor *in, int c)
-{
-    if (peek(in, 0) != c) return false;
-    in->at++;
-    return true;
-}
-
 static void copy_since(const uint8_t *start, const struct cursor *in, struct buf *out)
 {
     buf_put(out, start, (size_t)(in->at - start));
@@ -39,7 +34,7 @@ static void copy_since(const uint8_t *start, const struct cursor *in, struct buf
  * that sorts as the code point does. */
 static bool read_char(struct cursor *in, const char *special, uint32_t *order)
 {
-    const bool is_escaped = skip_char(in, '\\');
+    const bool is_escaped = json_skip_byte(in, '\\');
     const int c = peek(in, 0);
 
     if (is_escaped ? !is_one_of(c, "()*+-.?[\\]^nrt{|}") : c == END || is_one_of(c, special))
@@ -87,12 +82,12 @@ static bool translate_class(struct cursor *in, struct buf *out)
 
     buf_put_u8(out, '[');
     if (is_one_of(peek(in, 0), ":.=")) buf_put_u8(out, '\\');
-    (void)skip_char(in, '^');
-    if (!skip_char(in, '-') && !skip_class_member(in)) return false;
+    (void)json_skip_byte(in, '^');
+    if (!json_skip_byte(in, '-') && !skip_class_member(in)) return false;
     while (!is_one_of(peek(in, 0), "-]"))
         if (!skip_class_member(in)) return false;
-    (void)skip_char(in, '-');
-    if (!skip_char(in, ']')) return false;
+    (void)json_skip_byte(in, '-');
+    if (!json_skip_byte(in, ']')) return false;
     copy_since(start, in, out);
     return true;
 }
@@ -102,7 +97,7 @@ static bool read_count(struct cursor *in, uint32_t *count)
 {
     const uint8_t *const start = in->at;
 
-    for (*count = 0; peek(in, 0) >= '0' && peek(in, 0) <= '9'; in->at++) {
+    for (*count = 0; json_is_at_digit(in); in->at++) {
         *count = *count * 10 + (*in->at - (unsigned)'0');
         if (*count > COUNT_MAX) *count = COUNT_MAX + 1;
     }
@@ -118,10 +113,10 @@ static bool translate_quantifier(struct cursor *in, bool is_text_long, struct bu
         buf_put_u8(out, *in->at++);
         return true;
     }
-    if (!skip_char(in, '{')) return true;
+    if (!json_skip_byte(in, '{')) return true;
     if (!read_count(in, &min)) return false;
     buf_putf(out, "{%u", min);
-    if (skip_char(in, ',')) {
+    if (json_skip_byte(in, ',')) {
         const bool has_max = read_count(in, &max);
 
         if (has_max && max < min) return false;
@@ -129,7 +124,7 @@ static bool translate_quantifier(struct cursor *in, bool is_text_long, struct bu
         if (has_max && (max <= COUNT_MAX || is_text_long)) buf_putf(out, "%u", max);
     }
     buf_put_u8(out, '}');
-    return skip_char(in, '}');
+    return json_skip_byte(in, '}');
 }
 
 /* Translates an atom other than a group. */
@@ -139,8 +134,8 @@ static bool translate_atom(struct cursor *in, bool starts_branch, bool has_retur
     const int c = peek(in, 0), next = peek(in, 1);
     uint32_t order;
 
-    if (skip_char(in, '[')) return translate_class(in, out);
-    if (has_return && skip_char(in, '.')) {
+    if (json_skip_byte(in, '[')) return translate_class(in, out);
+    if (has_return && json_skip_byte(in, '.')) {
         buf_putf(out, "[^\\n\\r]");
         return true;
     }

@@ -205,12 +205,10 @@ static const struct compiled_pattern *find_or_compile(struct json_regex_cache *c
     p->is_used = true;
     p->kind = kind;
     p->traits = traits;
-    p->pattern.len = p->source.len = 0;
-    buf_put(&p->pattern, pattern.at, pattern.len);
+    p->source.len = 0;
+    buf_set(&p->pattern, pattern);
     p->is_standard = kind != JSON_REGEX_REDIS && iregexp_translate(pattern, traits, &p->source);
-    if (!p->is_standard) {
-        buf_set(&p->source, pattern);
-    }
+    if (!p->is_standard) buf_set(&p->source, pattern);
     p->code = compile(cache, p);
     if (p->code != NULL) pcre2_pattern_info(p->code, PCRE2_INFO_SIZE, &code_bytes);
     *work += code_bytes / 64;

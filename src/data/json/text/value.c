@@ -351,13 +351,9 @@ static void describe_problem(const struct parser *p, const char *problem, struct
     const size_t offset = text.len - cursor_remaining(&p->in);
     size_t line = 1, column = offset < text.len;
 
-    for (size_t i = 0, line_start = 0; i <= offset; i++) {
-        if (i == offset) {
-            column += offset - line_start;
-        } else if (text.at[i] == '\n') {
-            line++;
-            line_start = i + 1;
-        }
+    for (size_t i = 0; i < offset; i++) {
+        line += text.at[i] == '\n';
+        column = text.at[i] == '\n' ? offset < text.len : column + 1;
     }
     error->is_out_of_memory = problem == OUT_OF_MEMORY;
     snprintf(error->text, sizeof error->text, "%s at line %zu column %zu", problem, line, column);

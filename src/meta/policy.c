@@ -248,7 +248,7 @@ static bool check_options_allowed(const struct policy *p, bool create, uint32_t 
 static bool check_merge_script(struct bytes script, struct buf *error_text)
 {
     struct buf error = buf_new(error_text->mem);
-    struct merge_function *merge = merge_function_new(error_text->mem, script, &error);
+    struct merge_function *merge = merge_function_new(error_text->mem, script, false, &error);
 
     if (merge == NULL)
         buf_putf(error_text, "BADPOLICY SCRIPT can't be run: %.*s", BYTES_ARGS(error));

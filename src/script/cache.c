@@ -33,23 +33,9 @@ static size_t script_size_bytes(const struct script *script)
     return sizeof *script + script->text.len;
 }
 
-static void link_newest(struct script_cache *s, struct script *script)
-{
-    script->newer = NULL;
-    script->older = s->newest;
-    *(s->newest != NULL ? &s->newest->newer : &s->oldest) = script;
-    s->newest = script;
-}
-
-static void unlink_script(struct script_cache *s, struct script *script)
-{
-    *(script->older != NULL ? &script->older->newer : &s->oldest) = script->newer;
-    *(script->newer != NULL ? &script->newer->older : &s->newest) = script->older;
-}
-
 static void evict_script(struct script_cache *s, struct script *script)
 {
-    unlink_script(s, script);
+    dlist_remove(&s->by_use, &script->link);
     hmap_remove(&s->by_sha, sha_to_map_key(script->sha));
     for (uint32_t i = 0; script->sandbox != NULL && i < SCRIPT_SANDBOXES_MAX; i++)
         if (s->sandboxed[i] == script) s->sandboxed[i] = NULL;
@@ -76,7 +62,7 @@ static void assign_sandbox(struct script_cache *s, struct script *script, struct
 static struct sandbox *compile_in_new_sandbox(const struct script_cache *s, struct bytes text,
                                               struct buf *why)
 {
-    struct sandbox *sandbox = sandbox_new(s->mem);
+    struct sandbox *sandbox = sandbox_new(s->mem, false);
 
     sandbox_add_globals(sandbox, s->add_globals);
     if (sandbox_compile(sandbox, SCRIPT_NAME, shebang_skip(text), why)) return sandbox;
@@ -108,8 +94,8 @@ struct script *script_cache_find(struct script_cache *s, struct bytes sha)
         lower[i] = (char)(sha.at[i] | 0x20);
     struct script *script = hmap_find(&s->by_sha, sha_to_map_key(lower));
     if (script == NULL || memcmp(script->sha, lower, sizeof lower) != 0) return NULL;
-    unlink_script(s, script);
-    link_newest(s, script);
+    dlist_remove(&s->by_use, &script->link);
+    dlist_append(&s->by_use, &script->link);
     return script;
 }
 
@@ -140,18 +126,18 @@ struct script *script_cache_add(struct script_cache *s, struct bytes text, struc
     script->flags = flags;
     memcpy(script->sha, sha, sizeof sha);
     assign_sandbox(s, script, sandbox);
-    link_newest(s, script);
+    dlist_append(&s->by_use, &script->link);
     s->bytes += script_size_bytes(script);
     hmap_put(&s->by_sha, sha_to_map_key(sha), script);
     while (s->bytes > SCRIPT_CACHE_BYTES_MAX)
-        evict_script(s, s->oldest);
+        evict_script(s, CONTAINER_OF(s->by_use.first, struct script, link));
     return script;
 }
 
 void script_cache_clear(struct script_cache *s)
 {
-    while (s->oldest != NULL)
-        evict_script(s, s->oldest);
+    while (s->by_use.first != NULL)
+        evict_script(s, CONTAINER_OF(s->by_use.first, struct script, link));
 }
 
 struct script_cache *script_cache_new(struct mem *mem, lua_CFunction add_globals)

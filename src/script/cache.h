@@ -19,6 +19,7 @@
 #pragma once
 
 #include "base/buf.h"
+#include "base/dlist.h"
 #include "base/hmap.h"
 #include "base/ids.h"
 #include "script/functions.h"
@@ -47,7 +48,7 @@ struct script {
     /* The Lua state that holds the compiled script, or NULL if that state was evicted.
      * script_get_sandbox() then creates a new one. */
     struct sandbox *sandbox;
-    struct script *older, *newer; /* Links in the list ordered by last use. */
+    struct dlist_link link; /* In script_cache.by_use. */
 };
 
 struct script_cache {
@@ -79,7 +80,7 @@ struct script_cache {
     struct script_execution *executions; /* The list of running scripts (execution.h). */
     uint32_t n_executions, n_large_executions;
     struct hmap by_sha;
-    struct script *oldest, *newest;
+    struct dlist by_use; /* All scripts, the least recently used first. */
     size_t bytes;
     /* Ring buffer of the scripts that currently have a Lua state (sandbox), in the order
      * in which those states were created. The oldest state is freed first. */

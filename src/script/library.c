@@ -324,27 +324,20 @@ static const luaL_Reg table_functions[] = {
     {NULL, NULL},
 };
 
-/* Pushes a new table with the entries listed in `e`, taken from the Lua library on top of
- * the stack. A replacement function gets the original function as its upvalue. */
-static void push_allowed_functions(lua_State *L, const luaL_Reg *e)
-{
-    const int original = lua_gettop(L);
-
-    lua_newtable(L);
-    for (; e->name != NULL; e++) {
-        lua_getfield(L, original, e->name);
-        if (e->func != NULL) lua_pushcclosure(L, e->func, 1);
-        lua_setfield(L, -2, e->name);
-    }
-}
-
+/* Opens the Lua library `name`, and pushes a new table with its entries that are listed in `e`. A
+ * replacement function gets the original function as its upvalue. */
 static void open_restricted_library(lua_State *L, const char *name, lua_CFunction open,
                                     const luaL_Reg *e)
 {
     lua_pushcfunction(L, open);
     lua_call(L, 0, 0);
     lua_getglobal(L, name);
-    push_allowed_functions(L, e);
+    lua_newtable(L);
+    for (; e->name != NULL; e++) {
+        lua_getfield(L, -2, e->name);
+        if (e->func != NULL) lua_pushcclosure(L, e->func, 1);
+        lua_setfield(L, -2, e->name);
+    }
     lua_remove(L, -2);
 }
 

@@ -23,30 +23,18 @@ struct merge_args {
     struct buf *out;
 };
 
-static struct merge_function *compile_merge_function(struct mem *mem, struct bytes text,
-                                                     bool legacy, struct buf *why)
+struct merge_function *merge_function_new(struct mem *mem, struct bytes text, bool legacy,
+                                          struct buf *why)
 {
     if (text.len > MERGE_TEXT_MAX) {
         buf_putf(why, CHUNK_NAME ": script too long: at most %d bytes", MERGE_TEXT_MAX);
         return NULL;
     }
     struct merge_function *m = mem_alloc(mem, sizeof *m);
-    *m = (struct merge_function){mem, legacy ? sandbox_new_legacy(mem) : sandbox_new(mem), legacy,
-                                 !legacy};
+    *m = (struct merge_function){mem, sandbox_new(mem, legacy), legacy, !legacy};
     if (sandbox_compile(m->sandbox, CHUNK_NAME, text, why)) return m;
     merge_function_free(m);
     return NULL;
-}
-
-struct merge_function *merge_function_new(struct mem *mem, struct bytes text, struct buf *why)
-{
-    return compile_merge_function(mem, text, false, why);
-}
-
-struct merge_function *merge_function_new_legacy(struct mem *mem, struct bytes text,
-                                                 struct buf *why)
-{
-    return compile_merge_function(mem, text, true, why);
 }
 
 bool merge_function_is_legacy(const struct merge_function *m)

@@ -8,7 +8,7 @@
  * The script cannot access time, random numbers, files or memory addresses, and keeps no
  * state between runs.
  *
- *      struct merge_function *m = merge_function_new(mem, BYTES_OF("return values[1]"), &why);
+ *      struct merge_function *m = merge_function_new(mem, BYTES_OF("return key"), false, &why);
  *      if (merge_function_run(m, key, values, n, &out, &why)) ...    `out` has the result
  *
  * A script has at most MERGE_TEXT_MAX bytes. One run may use MERGE_STEPS_MAX steps (Lua
@@ -29,15 +29,13 @@ enum {
 
 struct merge_function;
 
-/* Compiles a merge function. Returns NULL and appends the reason to `why` if the text is
- * too long or is not valid Lua. */
-struct merge_function *merge_function_new(struct mem *mem, struct bytes text, struct buf *why);
-/* Like merge_function_new(), but counts the Lua function's work against its limits exactly as
- * older sennit releases (feature level 3) do. During a rolling upgrade, every run then
- * gives the same result on old and new servers. */
-struct merge_function *merge_function_new_legacy(struct mem *mem, struct bytes text,
-                                                 struct buf *why);
-/* Returns whether `m` was created by merge_function_new_legacy(). */
+/* Compiles a merge function. Returns NULL and appends the reason to `why` if the text is too long
+ * or is not valid Lua. A `legacy` function counts its work against its limits exactly as older
+ * sennit releases (feature level 3) do. During a rolling upgrade, every run then gives the same
+ * result on old and new servers. */
+struct merge_function *merge_function_new(struct mem *mem, struct bytes text, bool legacy,
+                                          struct buf *why);
+/* Returns whether `m` was created as a legacy function. */
 bool merge_function_is_legacy(const struct merge_function *m);
 /* Sets whether later runs collect their garbage, which a new function does unless it is legacy. If
  * not, garbage counts against the memory limit, as in releases before feature level 6. */

@@ -18,7 +18,7 @@ struct script_meter {
     lua_Hook hook;
     /* Count a script's work exactly as older sennit releases (feature level 3) do, so
      * that old and new servers stop a script at the same point. See
-     * sandbox_new_legacy(). */
+     * sandbox_new(). */
     bool legacy;
     struct sandbox_timer timer;
 

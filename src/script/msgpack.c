@@ -317,28 +317,24 @@ static void unpack_value(lua_State *L, struct cursor *in)
     } while (depth > 0);
 }
 
-/* The maximum number of values to unpack, and the byte offset at which to start. If both
- * are 0, all values are unpacked, and the results do not include the next offset. */
-struct unpack_range {
-    int limit, offset;
-};
-
-static int unpack_values(lua_State *L, struct unpack_range p)
+/* Unpacks at most `limit` values, starting at the byte `offset`. If both are 0, all values are
+ * unpacked, and the results do not include the next offset. */
+static int unpack_values(lua_State *L, int limit, int offset)
 {
     size_t len;
     const uint8_t *text = (const uint8_t *)luaL_checklstring(L, 1, &len);
-    const bool all = p.limit == 0 && p.offset == 0;
+    const bool all = limit == 0 && offset == 0;
     int n = 0;
 
     /* The error text says "limit of", but prints the input length instead of the limit.
      * That is deliberate, because Redis does the same. */
-    if (p.offset < 0 || p.limit < 0)
-        return luaL_error(L, "Invalid request to unpack with offset of %d and limit of %d.",
-                          p.offset, (int)len);
-    if ((size_t)p.offset > len)
-        return luaL_error(L, "Start offset %d greater than input length %d.", p.offset, (int)len);
-    struct cursor in = {text + p.offset, text + len};
-    for (; cursor_remaining(&in) > 0 && (all || n < p.limit); n++)
+    if (offset < 0 || limit < 0)
+        return luaL_error(L, "Invalid request to unpack with offset of %d and limit of %d.", offset,
+                          (int)len);
+    if ((size_t)offset > len)
+        return luaL_error(L, "Start offset %d greater than input length %d.", offset, (int)len);
+    struct cursor in = {text + offset, text + len};
+    for (; cursor_remaining(&in) > 0 && (all || n < limit); n++)
         unpack_value(L, &in);
     if (all) return n;
     lua_pushinteger(L, cursor_remaining(&in) > 0 ? in.at - text : -1);
@@ -348,19 +344,19 @@ static int unpack_values(lua_State *L, struct unpack_range p)
 
 static int cmsgpack_unpack(lua_State *L)
 {
-    return unpack_values(L, (struct unpack_range){0});
+    return unpack_values(L, 0, 0);
 }
 
 static int cmsgpack_unpack_one(lua_State *L)
 {
-    return unpack_values(L, (struct unpack_range){.limit = 1, .offset = luaL_optint(L, 2, 0)});
+    return unpack_values(L, 1, luaL_optint(L, 2, 0));
 }
 
 static int cmsgpack_unpack_limit(lua_State *L)
 {
     const int limit = luaL_checkint(L, 2);
 
-    return unpack_values(L, (struct unpack_range){.limit = limit, .offset = luaL_optint(L, 3, 0)});
+    return unpack_values(L, limit, luaL_optint(L, 3, 0));
 }
 
 int msgpack_open(lua_State *L)

@@ -459,19 +459,16 @@ bool sandbox_is_borrowed(const struct sandbox *b)
     return b->on_work != NULL;
 }
 
-static bool save_or_restore(struct sandbox *b, bool ok)
+bool sandbox_run_and_save(struct sandbox *b, struct sandbox_limits limits, lua_CFunction f,
+                          void *arg, struct buf *why)
 {
+    const bool ok = call_with_limits(b, limits, f, arg, why);
+
     if (ok)
         save_state(b);
     else
         script_heap_restore(&b->heap);
     return ok;
-}
-
-bool sandbox_run_and_save(struct sandbox *b, struct sandbox_limits limits, lua_CFunction f,
-                          void *arg, struct buf *why)
-{
-    return save_or_restore(b, call_with_limits(b, limits, f, arg, why));
 }
 
 struct compile_args {
@@ -525,7 +522,7 @@ bool sandbox_compile(struct sandbox *b, const char *name, struct bytes text, str
 {
     struct compile_args l = {name, text};
 
-    return save_or_restore(b, call_with_limits(b, setup_limits, compile_chunk, &l, why));
+    return sandbox_run_and_save(b, setup_limits, compile_chunk, &l, why);
 }
 
 static int on_panic(lua_State *L)
@@ -534,7 +531,7 @@ static int on_panic(lua_State *L)
     check_failed("every Lua error is caught", __FILE__, __LINE__);
 }
 
-static struct sandbox *create_sandbox(struct mem *mem, bool legacy)
+struct sandbox *sandbox_new(struct mem *mem, bool legacy)
 {
     struct sandbox *b = mem_alloc_zeroed(mem, sizeof *b);
 
@@ -552,16 +549,6 @@ static struct sandbox *create_sandbox(struct mem *mem, bool legacy)
     b->meter.lua = b->lua;
     save_state(b);
     return b;
-}
-
-struct sandbox *sandbox_new(struct mem *mem)
-{
-    return create_sandbox(mem, false);
-}
-
-struct sandbox *sandbox_new_legacy(struct mem *mem)
-{
-    return create_sandbox(mem, true);
 }
 
 void sandbox_set_timer(struct sandbox *b, struct sandbox_timer timer)

@@ -3,7 +3,7 @@
  * sandbox, is stopped at its limits, and starts from the same state in every run. Work is measured
  * in steps: a step is one Lua instruction, or library work of about the same duration.
  *
- *      struct sandbox *b = sandbox_new(mem);
+ *      struct sandbox *b = sandbox_new(mem, false);
  *      if (sandbox_compile(b, "sum", text, &why))
  *          if (sandbox_run(b, limits, call_sum, &job, &why)) ...    result in `job`
  *
@@ -49,14 +49,12 @@ struct sandbox_limits {
     size_t collect_after_bytes;
 };
 
-/* Returns a new sandbox with the deterministic standard library (library.h). */
-struct sandbox *sandbox_new(struct mem *mem);
-/* Creates a sandbox that hashes strings and counts a script's work exactly as older
- * sennit releases (feature level 3) do. During a rolling upgrade, a script then gives the
- * same result on old and new servers. */
-struct sandbox *sandbox_new_legacy(struct mem *mem);
+/* Returns a new sandbox with the deterministic standard library (library.h). A `legacy` sandbox
+ * hashes strings and counts a script's work exactly as older sennit releases (feature level 3) do.
+ * During a rolling upgrade, a script then gives the same result on old and new servers. */
+struct sandbox *sandbox_new(struct mem *mem, bool legacy);
 /* Returns whether `L` belongs to a sandbox that imitates older sennit releases; see
- * sandbox_new_legacy(). */
+ * sandbox_new(). */
 bool sandbox_is_legacy(lua_State *L);
 /* Sets a run time limit for all later script runs, in addition to their instruction and
  * memory limits. */
@@ -104,7 +102,7 @@ void sandbox_report_work(lua_State *L, size_t work);
 /* Raises the limits of the running script by `steps` and by `ns` of run time. */
 void sandbox_extend_limits(lua_State *L, size_t steps, uint64_t ns);
 /* Like sandbox_charge_steps(), but does nothing in a sandbox that imitates older sennit releases
- * (sandbox_new_legacy()). Use this for work that those releases do not count. */
+ * (sandbox_new()). Use this for work that those releases do not count. */
 void sandbox_charge_unless_legacy(lua_State *L, size_t steps);
 /* Charges the script's instruction limit for a traversal of the table at stack index
  * `at`, including the table's free slots. */

@@ -41,14 +41,9 @@ static struct bytes consume_word(struct cursor *in, const char *separators)
     return word;
 }
 
-static bool has_shebang(struct bytes text)
-{
-    return consume_prefix(&text, "#!");
-}
-
 struct bytes shebang_skip(struct bytes text)
 {
-    const uint8_t *end = has_shebang(text) ? memchr(text.at, '\n', text.len) : NULL;
+    const uint8_t *end = bytes_start_with(text, "#!") ? memchr(text.at, '\n', text.len) : NULL;
 
     return end == NULL ? text : (struct bytes){end, text.len - (size_t)(end - text.at)};
 }
@@ -64,7 +59,7 @@ static bool fail_with_error(struct buf *why, const char *text, struct bytes word
 
 bool shebang_parse_script_flags(struct bytes text, uint8_t *flags, struct buf *why)
 {
-    *flags = has_shebang(text) ? 0 : SCRIPT_NO_SHEBANG;
+    *flags = bytes_start_with(text, "#!") ? 0 : SCRIPT_NO_SHEBANG;
     if (*flags != 0) return true;
 
     struct cursor line = {text.at, shebang_skip(text).at};
@@ -96,7 +91,8 @@ static struct bytes strip_quotes(struct bytes word)
 
 bool shebang_parse_library_name(struct bytes text, struct bytes *name, struct buf *why)
 {
-    if (!has_shebang(text)) return fail_with_error(why, "Missing library metadata", NO_WORD);
+    if (!bytes_start_with(text, "#!"))
+        return fail_with_error(why, "Missing library metadata", NO_WORD);
 
     struct cursor line = {text.at, shebang_skip(text).at};
     struct bytes engine = consume_word(&line, BLANKS);

@@ -27,8 +27,10 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     struct mem mem = mem_for_test();
     struct buf output_a = buf_new(&mem), output_b = buf_new(&mem);
-    struct merge_function *a = merge_function_new(&mem, (struct bytes){data, size}, &output_a);
-    struct merge_function *b = merge_function_new(&mem, (struct bytes){data, size}, &output_b);
+    struct merge_function *a = merge_function_new(&mem, (struct bytes){data, size}, false,
+                                                  &output_a);
+    struct merge_function *b = merge_function_new(&mem, (struct bytes){data, size}, false,
+                                                  &output_b);
 
     check(bytes_equal(buf_bytes(&output_a), buf_bytes(&output_b)));
     check((a == NULL) == (output_a.len > 0));

@@ -40,7 +40,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     /* Long inputs reach both the step limit and the memory limit. */
     const struct sandbox_limits limits = {100 * 1000, 1 << 20, 0};
     struct mem mem = mem_for_test();
-    struct sandbox *sandbox = sandbox_new(&mem);
+    struct sandbox *sandbox = sandbox_new(&mem, false);
     struct buf error = buf_new(&mem);
     struct bytes input = {data, size};
 

@@ -249,7 +249,7 @@ static struct sandbox *load_code_in_new_sandbox(struct script_cache *s, struct b
 {
     const struct command_call call = {.scripts = s};
     struct library_load l = {.run = {.call = &call}, .record = record};
-    struct sandbox *sandbox = sandbox_new(s->mem);
+    struct sandbox *sandbox = sandbox_new(s->mem, false);
     struct buf error = buf_new(s->mem);
     const char *failure = NULL;
 

@@ -3,6 +3,7 @@
 #include "migrate/file/libraries.h"
 
 #include "backup/metadata.h"
+#include "data/command.h"
 #include "data/rdb/dump.h"
 #include "data/rdb/file_writer.h"
 #include "data/script/library_check.h"
@@ -11,12 +12,12 @@
 
 struct import_libraries import_libraries_new(struct mem *mem)
 {
-    return (struct import_libraries){library_check_new(mem), buf_new(mem), buf_new(mem), 0};
+    return (struct import_libraries){command_new_script_cache(mem), buf_new(mem), buf_new(mem), 0};
 }
 
 void import_libraries_free(struct import_libraries *f)
 {
-    library_check_free(f->check);
+    script_cache_free(f->scripts);
     buf_free(&f->dump);
     buf_free(&f->names);
 }
@@ -30,7 +31,7 @@ static void make_printable(struct buf *text)
 
 bool import_libraries_add(struct import_libraries *f, struct bytes code, struct buf *why)
 {
-    if (!library_check_add(f->check, code, why)) {
+    if (!library_check_add(f->scripts, code, why)) {
         make_printable(why);
         return false;
     }
@@ -48,7 +49,7 @@ bool import_libraries_check(struct import_libraries *f, struct cluster_link *lin
 
     if (!ok) buf_putf(&why, "%s", link->error);
     if (ok && dump.len > 0)
-        ok = library_check_against_existing(f->check, buf_bytes(&dump), overwrite, &why);
+        ok = library_check_against_existing(f->scripts, buf_bytes(&dump), overwrite, &why);
     make_printable(&why);
     if (!ok)
         print_problem("cannot import the function libraries: %.*s%s", BYTES_ARGS(why),

@@ -6,9 +6,9 @@
 #include "libclient/cluster_link.h"
 
 struct import_libraries {
-    struct library_check *check;
-    struct buf dump;  /* The file's libraries, for FUNCTION RESTORE. */
-    struct buf names; /* Their names, one per line. */
+    struct script_cache *scripts; /* Runs each library's code in the same sandbox as a server. */
+    struct buf dump;              /* The file's libraries, for FUNCTION RESTORE. */
+    struct buf names;             /* Their names, one per line. */
     uint64_t n_libraries;
 };
 

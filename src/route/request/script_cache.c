@@ -90,7 +90,8 @@ static void flush_script_cache(struct server *s)
 void script_cache_broadcast_command(struct server *s, const struct command *command,
                                     const struct bytes *args)
 {
-    const struct script *last = s->scripts->newest;
+    struct dlist_link *link = s->scripts->by_use.last;
+    const struct script *last = link != NULL ? CONTAINER_OF(link, struct script, link) : NULL;
     const bool loaded = command->id == COMMAND_SCRIPT_LOAD && last != NULL &&
                         bytes_equal(last->text, args[2]);
 

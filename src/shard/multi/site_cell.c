@@ -80,8 +80,8 @@ void site_compile_merge_script(struct shard *s, struct buf *why)
 
     if (site->merge_script == NULL || merge_function_is_legacy(site->merge_script) != legacy) {
         merge_function_free(site->merge_script);
-        site->merge_script = (legacy ? merge_function_new_legacy : merge_function_new)(
-            s->config.mem, buf_bytes(&site->merge_source), why);
+        site->merge_script = merge_function_new(s->config.mem, buf_bytes(&site->merge_source),
+                                                legacy, why);
     }
     if (site->merge_script != NULL)
         merge_function_set_collection(site->merge_script,

@@ -79,8 +79,8 @@ static void sandboxes_are_limited_and_recreated_on_demand(void **state)
         cache_script(&f, i, 0);
     assert_null(first->sandbox);
     assert_non_null(script_get_sandbox(f.scripts, first));
-    for (const struct script *s = f.scripts->oldest; s != NULL; s = s->newer)
-        sandboxed += s->sandbox != NULL;
+    for (struct dlist_link *l = f.scripts->by_use.first; l != NULL; l = l->next)
+        sandboxed += CONTAINER_OF(l, struct script, link)->sandbox != NULL;
     assert_int_equal(sandboxed, SCRIPT_SANDBOXES_MAX);
     teardown(&f);
 }

@@ -22,7 +22,7 @@ static int setup(void **state)
 
     f->mem = mem_for_test();
     f->output = buf_new(&f->mem);
-    f->sandbox = sandbox_new(&f->mem);
+    f->sandbox = sandbox_new(&f->mem, false);
     sandbox_add_globals(f->sandbox, library_open_nondeterministic);
     sandbox_add_globals(f->sandbox, cjson_open);
     *state = f;

@@ -42,7 +42,7 @@ static int teardown(void **state)
 static struct merge_function *compile_merge(struct fixture *f, const char *program)
 {
     f->error.len = 0;
-    struct merge_function *m = merge_function_new(&f->mem, bytes_of_str(program), &f->error);
+    struct merge_function *m = merge_function_new(&f->mem, bytes_of_str(program), false, &f->error);
     if (m == NULL) fail_msg("%.*s", (int)f->error.len, (const char *)f->error.at);
     return m;
 }
@@ -100,7 +100,7 @@ static void expect_error(struct fixture *f, const char *program, const char *err
 static void expect_refused(struct fixture *f, struct bytes program, const char *error)
 {
     f->error.len = 0;
-    assert_null(merge_function_new(&f->mem, program, &f->error));
+    assert_null(merge_function_new(&f->mem, program, false, &f->error));
     expect_text(&f->error, error);
 }
 

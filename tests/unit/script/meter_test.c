@@ -15,8 +15,7 @@ static bool merge_succeeds(bool legacy, const char *program)
 {
     struct mem mem = mem_for_test();
     struct buf out = buf_new(&mem), error = buf_new(&mem);
-    struct merge_function *m = (legacy ? merge_function_new_legacy
-                                       : merge_function_new)(&mem, bytes_of_str(program), &error);
+    struct merge_function *m = merge_function_new(&mem, bytes_of_str(program), legacy, &error);
 
     assert_non_null(m);
     const bool done = merge_function_run(m, BYTES_OF("key"), NULL, 0, &out, &error);
@@ -147,7 +146,7 @@ static bool ends_in_time(const char *program)
 {
     struct mem mem = mem_for_test();
     struct buf error = buf_new(&mem);
-    struct sandbox *sandbox = sandbox_new(&mem);
+    struct sandbox *sandbox = sandbox_new(&mem, false);
 
     assert_true(sandbox_compile(sandbox, "test", bytes_of_str(program), &error));
     sandbox_set_timer(sandbox, (struct sandbox_timer){counting_clock, 200 * 1000 * 1000});

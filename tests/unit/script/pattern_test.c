@@ -49,7 +49,7 @@ static void setup(struct fixture *b)
     b->mem = mem_for_test();
     b->result = buf_new(&b->mem);
     b->error = buf_new(&b->mem);
-    b->sandboxed = merge_function_new(&b->mem, BYTES_OF(probe_program), &b->error);
+    b->sandboxed = merge_function_new(&b->mem, BYTES_OF(probe_program), false, &b->error);
     assert_non_null(b->sandboxed);
     b->lua = luaL_newstate();
     assert_non_null(b->lua);

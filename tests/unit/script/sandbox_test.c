@@ -18,7 +18,7 @@ static void setup(struct fixture *f, const char *text)
 {
     f->mem = mem_for_test();
     f->error = buf_new(&f->mem);
-    f->sandbox = sandbox_new(&f->mem);
+    f->sandbox = sandbox_new(&f->mem, false);
     if (!sandbox_compile(f->sandbox, "test", bytes_of_str(text), &f->error))
         fail_msg("%.*s", (int)f->error.len, (const char *)f->error.at);
 }

@@ -330,6 +330,9 @@ static void *resize_block(void *ctx, void *old, size_t size_old, size_t size_new
  * threshold after the first large free, and freed memtables would stay trapped in the heap between
  * other blocks.
  *
+ * Fast bins are turned off, because glibc merges all their blocks in a single later call. After a
+ * million small blocks were freed, that call would stall the event loop for about 100 ms.
+ *
  * A small memory limit also limits the number of malloc() arenas. The threads that read records
  * fill the storage engine's cache from their own arenas, and an arena never shrinks from its peak
  * size. */
@@ -337,6 +340,7 @@ struct mem memory_new_allocator(size_t limit)
 {
     (void)mallopt(M_MMAP_THRESHOLD, MMAP_THRESHOLD_BYTES);
     (void)mallopt(M_TRIM_THRESHOLD, TRIM_THRESHOLD_BYTES);
+    (void)mallopt(M_MXFAST, 0);
     if (limit != 0 && limit < FEW_ARENAS_BYTES) {
         const int arenas = (int)(limit / BYTES_PER_ARENA);
         (void)mallopt(M_ARENA_MAX, arenas < ARENAS_MIN ? ARENAS_MIN : arenas);

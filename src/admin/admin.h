@@ -175,6 +175,9 @@ void admin_config_get(struct server *s, const struct bytes *patterns, uint32_t n
                       struct reply *r);
 void admin_config_set(struct server *s, const struct bytes *args, uint32_t n_args, struct reply *r);
 void admin_config_resetstat(struct server *s, struct reply *r);
+/* Removes the patterns of CONFIG GET that match no further name, and returns how many remain. A
+ * coroutine can be suspended in this function. */
+uint32_t admin_config_drop_redundant_patterns(struct mem *mem, struct bytes *patterns, uint32_t n);
 /* Appends the value of the INFO field shared_settings, and returns true (config.c). */
 bool admin_config_append_shared(const struct server *s, struct buf *out);
 /* Starts a valid CONFIG SET and returns true if the command has to wait, because the host

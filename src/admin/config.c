@@ -7,7 +7,9 @@
 #include "admin/admin.h"
 #include "admin/eviction.h"
 #include "admin/info.h"
+#include "base/coroutine.h"
 #include "base/glob/glob.h"
+#include "base/minmax.h"
 #include "context/redact.h"
 #include "context/setting.h"
 #include "context/users.h"
@@ -120,6 +122,29 @@ static bool matches_any_pattern(const char *name, const struct bytes *patterns, 
             return true;
     }
     return false;
+}
+
+uint32_t admin_config_drop_redundant_patterns(struct mem *mem, struct bytes *patterns, uint32_t n)
+{
+    const char *unmatched[3 * SETTINGS + 1] = {"requirepass"};
+    uint32_t n_kept = 0;
+
+    for (uint32_t i = 0; i < SETTINGS; i++) {
+        unmatched[3 * i + 1] = settings[i].name;
+        unmatched[3 * i + 2] = settings[i].redis_name;
+        unmatched[3 * i + 3] = settings[i].old_name;
+    }
+    for (uint32_t i = 0; i < n; i++) {
+        bool is_needed = false;
+        coroutine_charge(mem, SETTINGS * (1 + min_u64(patterns[i].len, 128) / 8));
+        for (size_t k = 0; k < sizeof unmatched / sizeof *unmatched; k++) {
+            if (!matches_any_pattern(unmatched[k], &patterns[i], 1)) continue;
+            unmatched[k] = NULL;
+            is_needed = true;
+        }
+        if (is_needed) patterns[n_kept++] = patterns[i];
+    }
+    return n_kept;
 }
 
 /* Formats maxmemory or maxmemory-policy as it applies to the client's database. Returns false for

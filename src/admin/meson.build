@@ -7,6 +7,7 @@ core_sources += files(
     'cluster.c',
     'config.c',
     'dispatch/dispatch.c',
+    'dispatch/large_query.c',
     'eviction.c',
     'health/availability.c',
     'health/diagnosis.c',

@@ -2,6 +2,7 @@
 /* Prepares commands with very many arguments. See large_command.h. */
 #include "client/large_command.h"
 
+#include "admin/dispatch/large_query.h"
 #include "client/client.h"
 
 /* Each function below does one step, and returns true if no work remains. */
@@ -38,14 +39,22 @@ static bool route_keys(const struct meta *m, uint8_t database, struct large_comm
     return false;
 }
 
+/* Returns whether the command's handler calls task_keep_command(). */
+static bool is_kept_by_task(const struct command *command)
+{
+    return (command->flags & CF_SUBSCRIPTION) || command->id == COMMAND_PUBSUB_NUMSUB ||
+           command->id == COMMAND_PUBSUB_SHARDNUMSUB || large_query_supports(command);
+}
+
 bool large_command_prepare(struct server *s, struct client *c, const struct command *command,
                            const struct bytes *args, uint32_t n_args)
 {
     const uint32_t n_max = request_args_per_step(s);
 
-    if (command == NULL || !command_arity_ok(command, n_args) || !c->client_ctx.authenticated ||
-        (!(command->flags & CF_SHARD) && command->id != COMMAND_WATCH))
+    if (command == NULL || !command_arity_ok(command, n_args) || !c->client_ctx.authenticated)
         return true;
+    const bool has_keys = (command->flags & CF_SHARD) || command->id == COMMAND_WATCH;
+    if (!has_keys && !is_kept_by_task(command)) return true;
     if (c->large == NULL) {
         c->large = mem_alloc_zeroed(s->mem, sizeof *c->large);
         c->large->results.encoded = buf_new(s->mem);
@@ -53,7 +62,7 @@ bool large_command_prepare(struct server *s, struct client *c, const struct comm
     struct large_command_progress *p = c->large;
     p->results.args = args;
     if (!encode_args(p, n_args, n_max) ||
-        !route_keys(&s->meta, client_database(c), p, command, n_args, n_max))
+        (has_keys && !route_keys(&s->meta, client_database(c), p, command, n_args, n_max)))
         return false;
     if (c->client_ctx.is_restricted &&
         !acl_continue_check(c->client_ctx.user, command, args, n_args, &p->acl, n_max))

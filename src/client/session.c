@@ -7,6 +7,7 @@
  * the client: no further command is parsed until the command has finished. */
 
 #include "admin/backup.h"
+#include "admin/dispatch/large_query.h"
 #include "admin/eviction.h"
 #include "admin/health/keyspace_check.h"
 #include "admin/sentinel_events.h"
@@ -48,7 +49,8 @@ static void reset_command(struct server *s, struct client *c)
     c->client_ctx.n_positions = 0;
     c->client_ctx.last_uncertain_command = 0;
     c->client_ctx.name[0] = 0;
-    client_reply_simple(s, &c->client_ctx, "RESET");
+    if (!pubsub_delay_reset_reply(s, &c->client_ctx))
+        client_reply_simple(s, &c->client_ctx, "RESET");
 }
 
 static void quit_command(struct server *s, struct client *c)
@@ -165,6 +167,7 @@ static void execute_admin_command(struct server *s, struct client *c, const stru
         (users_set_requirepass(s, c, args, n_args) ||
          admin_config_set_start_async(s, &c->client_ctx, args, n_args)))
         return;
+    if (large_query_start(s, &c->client_ctx, command, args, n_args)) return;
 
     struct reply r = immediate_reply_begin(&c->client_ctx);
     const size_t start = r.out->len;

@@ -9,6 +9,7 @@
 #include <string.h>
 
 #include "base/check.h"
+#include "base/coroutine.h"
 #include "base/glob/glob.h"
 #include "data/category.h"
 #include "data/eval.h"
@@ -321,14 +322,15 @@ static void reply_keys(struct reply *r, const struct command *c, const struct by
 {
     uint32_t n = 0, at = 0;
 
-    while ((at = command_next_key(c, at, call, n_call)) != 0)
-        n++;
+    for (; (at = command_next_key(c, at, call, n_call)) != 0; n++)
+        coroutine_charge(r->out->mem, 1);
     if (n == 0 && with_flags && !command_is_script(c)) {
         reply_error(r, "ERR Invalid arguments specified for command");
         return;
     }
     reply_array(r, n);
     for (uint32_t i = 0; (at = command_next_key(c, at, call, n_call)) != 0; i++) {
+        coroutine_charge(r->out->mem, 4 + call[at].len / 16);
         if (with_flags) reply_array(r, 2);
         reply_bulk(r, call[at]);
         if (!with_flags) continue;

@@ -4,24 +4,27 @@
 
 #include "base/hash.h"
 
+/* The cost of loading a pattern that is not in the CPU cache, in pattern matching steps. */
+enum { PATTERN_VISIT_STEPS = 64 };
+
 struct channel_table channel_table_new(struct mem *mem)
 {
-    return (struct channel_table){.mem = mem, .by_hash = hmap_new(mem)};
+    return (struct channel_table){.mem = mem};
 }
 
-static uint64_t hash_channel(enum subscription_kind kind, struct bytes name)
+static uint64_t channel_position(enum subscription_kind kind, struct bytes name)
 {
-    return hash64_seed(name, kind);
+    return channel_table_first_position(kind) | hash64(name) >> 2;
 }
 
 struct pubsub_channel *channel_table_find(const struct channel_table *r,
                                           enum subscription_kind kind, struct bytes name)
 {
-    struct pubsub_channel *c = r->by_hash.count > 0
-                                   ? hmap_find(&r->by_hash, hash_channel(kind, name))
+    struct pubsub_channel *c = r->by_position != NULL
+                                   ? omap_find(r->by_position, channel_position(kind, name))
                                    : NULL;
 
-    while (c != NULL && (c->kind != kind || !bytes_equal(channel_name(c), name)))
+    while (c != NULL && !bytes_equal(channel_name(c), name))
         c = c->next;
     return c;
 }
@@ -40,7 +43,8 @@ uint64_t channel_table_count_subscribers(const struct channel_table *r, enum sub
 
 uint64_t channel_table_estimate_steps(const struct channel_table *r, size_t name_len)
 {
-    return glob_estimate_steps(r->n_channels[CHANNEL_PATTERN], r->pattern_bytes, name_len);
+    return glob_estimate_steps(r->n_channels[CHANNEL_PATTERN], r->pattern_bytes, name_len) +
+           r->n_channels[CHANNEL_PATTERN] * PATTERN_VISIT_STEPS;
 }
 
 static void search_next_pattern(struct pattern_search *search)
@@ -61,6 +65,7 @@ enum glob_result channel_table_next_match(struct channel_table *r, struct bytes 
         search->is_matching = true;
         const enum glob_result result = glob_search_continue(match, spent, budget);
         if (result == GLOB_UNDECIDED) return result;
+        *spent += PATTERN_VISIT_STEPS;
         *found = search->next;
         search_next_pattern(search);
         if (result == GLOB_MATCH) return result;
@@ -78,7 +83,10 @@ struct pubsub_channel *channel_table_add(struct channel_table *r, enum subscript
     c->local_subscriptions = hmap_new(r->mem);
     c->len = (uint32_t)name.len;
     if (name.len > 0) memcpy(c->name, name.at, name.len);
-    c->next = hmap_put(&r->by_hash, hash_channel(kind, name), c);
+    if (r->by_position == NULL) r->by_position = omap_new(r->mem);
+    void **first = omap_find_or_insert(r->by_position, channel_position(kind, name));
+    c->next = *first;
+    *first = c;
     r->n_channels[kind]++;
     if (kind != CHANNEL_PATTERN) return c;
     r->pattern_bytes += c->len;
@@ -93,14 +101,18 @@ struct pubsub_channel *channel_table_add(struct channel_table *r, enum subscript
 
 void channel_table_remove(struct channel_table *r, struct pubsub_channel *c)
 {
-    const uint64_t hash = hash_channel(c->kind, channel_name(c));
-    struct pubsub_channel *first = hmap_remove(&r->by_hash, hash);
+    const uint64_t position = channel_position(c->kind, channel_name(c));
+    struct pubsub_channel *first = omap_remove(r->by_position, position);
     struct pubsub_channel **at = &first;
 
     while (*at != c)
         at = &(*at)->next;
     *at = c->next;
-    if (first != NULL) hmap_put(&r->by_hash, hash, first);
+    if (first != NULL) *omap_find_or_insert(r->by_position, position) = first;
+    if (omap_count(r->by_position) == 0) {
+        omap_free(r->by_position);
+        r->by_position = NULL;
+    }
     r->n_channels[c->kind]--;
     if (c->kind == CHANNEL_PATTERN) {
         if (r->search.next == c) search_next_pattern(&r->search);
@@ -123,22 +135,17 @@ void channel_table_move(struct channel_table *to, struct channel_table *from)
 
 bool channel_table_clear(struct channel_table *r, uint32_t channels_max)
 {
-    for (; r->by_hash.count > 0 && channels_max > 0; channels_max--) {
-        struct pubsub_channel *c = NULL;
-        if (channel_table_next(r, &r->clear_position, &c))
-            channel_table_remove(r, c);
-        else
-            /* The iteration has ended but channels remain, because a removal can move
-             * entries of the hash table before the current position. Start again. */
-            r->clear_position = 0;
-    }
-    if (r->by_hash.count > 0) return false;
-    hmap_free(&r->by_hash);
-    return true;
+    for (uint64_t position = 0; r->by_position != NULL && channels_max > 0; channels_max--)
+        channel_table_remove(r, channel_table_seek(r, &position));
+    return r->by_position == NULL;
 }
 
-bool channel_table_next(const struct channel_table *r, uint64_t *at, struct pubsub_channel **c)
+struct pubsub_channel *channel_table_seek(const struct channel_table *r, uint64_t *position)
 {
-    *c = *c != NULL && (*c)->next != NULL ? (*c)->next : hmap_next_value(&r->by_hash, at);
-    return *c != NULL;
+    void *first;
+
+    if (r->by_position != NULL && omap_seek(r->by_position, *position, position, &first))
+        return first;
+    *position = UINT64_MAX;
+    return NULL;
 }

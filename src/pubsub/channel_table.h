@@ -2,17 +2,18 @@
 /* A struct channel_table holds the channels and patterns that the clients of one server
  * subscribe to, with the number of subscribers of each. The struct owns its channels.
  *
- * Finding a channel by name takes constant time. Counting the receivers of a message
+ * Finding a channel by name takes logarithmic time. Counting the receivers of a message
  * tests every pattern. */
 #pragma once
 
 #include "base/glob/glob.h"
 #include "base/hmap.h"
+#include "base/omap.h"
 #include "data/command.h"
 
 /* A channel or a pattern. */
 struct pubsub_channel {
-    struct pubsub_channel *next; /* The next channel with the same hash. */
+    struct pubsub_channel *next; /* The next channel at the same position. */
     struct pubsub_channel *next_pattern, **prev_pattern;
     enum subscription_kind kind;
     uint32_t n_subscribers;
@@ -25,9 +26,6 @@ struct pubsub_channel {
     /* A server numbers all changes to its subscriptions. This is the number of the last
      * change to this channel's subscriber count. */
     uint64_t last_change;
-    /* Links of the list of channels, which is ordered by when their subscriber count last
-     * changed. */
-    struct pubsub_channel *older, *newer;
     struct glob *glob; /* For CHANNEL_PATTERN, the prepared pattern. Otherwise NULL. */
     uint32_t len;
     uint8_t name[];
@@ -35,7 +33,9 @@ struct pubsub_channel {
 
 struct channel_table {
     struct mem *mem;
-    struct hmap by_hash;
+    /* Maps a position, which is the kind followed by a hash of the name, to the first channel at
+     * that position. Unlike a hash table, the tree grows in small steps. NULL if it is empty. */
+    struct omap *by_position;
     struct pubsub_channel *patterns;
     uint64_t pattern_bytes; /* The length of all patterns. */
     struct pattern_search { /* The progress of channel_table_next_match(). */
@@ -44,9 +44,7 @@ struct channel_table {
         struct pubsub_channel *next; /* NULL after the last pattern. */
     } search;
     uint64_t n_channels[N_CHANNEL_KINDS]; /* The number of channels of each kind. */
-    /* channel_table_clear() removes the channels over several calls. This is the position
-     * in the hash table `by_hash` at which it continues. */
-    uint64_t clear_position;
+    struct channel_table *next_discarded; /* See pubsub.discarded_channels. */
 };
 
 static inline struct bytes channel_name(const struct pubsub_channel *c)
@@ -80,9 +78,15 @@ void channel_table_remove(struct channel_table *r, struct pubsub_channel *c);
 void channel_table_move(struct channel_table *to, struct channel_table *from);
 /* Removes at most `channels_max` channels. Returns true if no channel is left. */
 bool channel_table_clear(struct channel_table *r, uint32_t channels_max);
-/* Iterates over the channels. Start with *at = 0 and *c = NULL. Returns false at the end.
- * The set must not change during the iteration. */
-bool channel_table_next(const struct channel_table *r, uint64_t *at, struct pubsub_channel **c);
+/* Returns the first channel at or after *position and stores its position, or returns NULL and
+ * stores UINT64_MAX. A channel has the same position in all tables. */
+struct pubsub_channel *channel_table_seek(const struct channel_table *r, uint64_t *position);
+
+/* Returns the lowest position that a channel of this kind can have. */
+static inline uint64_t channel_table_first_position(unsigned kind)
+{
+    return (uint64_t)kind << 62;
+}
 
 /* Returns whether the pattern `c` matches `name`, and adds the work to *spent. */
 static inline bool channel_pattern_matches(const struct pubsub_channel *c, struct bytes name,

@@ -1,8 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* This file implements the subscribe and unsubscribe commands and PUBSUB. */
 
+#include "acl/check.h"
+#include "base/minmax.h"
 #include "pubsub/pubsub.h"
-#include "route/request/task.h"
+#include "route/request/task_compute.h"
 
 enum { ACK_WAIT_MS = 200 };
 
@@ -34,59 +36,98 @@ static void confirm_subscription(struct reply *r, struct subscription *l)
     reply_int(r, count_client_subscriptions(c, kind));
 }
 
-/* Sets the time at which a task stops waiting for the acknowledgements of the other servers. A
+/* Returns the time at which a task stops waiting for the acknowledgements of the other servers. A
  * starting server is still connecting and learning the round-trip times, so its wait counts from
  * the end of the start. After a timeout, later commands would not wait for distant servers either. */
-static void schedule_ack_timeout(struct server *s, struct task *t)
+static struct instant schedule_ack_timeout(struct server *s, struct task *t)
 {
-    if (t->deadline.ns == 0 ||
+    if (t->step_state == 0 ||
         (s->route->awaits_subscriptions && s->channel->sync_started_at.ns != 0))
         t->step_state = s->now.ns;
-    t->deadline.ns = t->step_state + server_timeout_ns(s, ACK_WAIT_MS, 2);
-    task_schedule_wakeup(s, t->deadline);
+    const struct instant deadline = {t->step_state + server_timeout_ns(s, ACK_WAIT_MS, 2)};
+    task_schedule_wakeup(s, deadline);
+    return deadline;
+}
+
+/* Keeps the command in the task, and returns the arguments after the command's name as blobs. */
+static struct cursor keep_names(struct server *s, struct task *t, const struct bytes *args,
+                                uint32_t n_args)
+{
+    struct cursor in = task_keep_command(s, t, args, n_args);
+    struct bytes command_name;
+
+    check(forward_get_n_args(&in, &n_args) && get_blob(&in, &command_name));
+    return in;
 }
 
 struct subscribe_task {
     struct task task;
+    enum subscription_kind kind;
+    struct cursor names;     /* The names that are not subscribed yet, as blobs. */
+    uint64_t awaited_change; /* The change that the other servers must acknowledge, or 0. */
     struct subscription **subscriptions;
-    uint32_t n;
+    uint32_t n, n_added, n_confirmed;
+    bool is_in_exec, is_denied;
 };
 
-static bool are_all_acknowledged(struct server *s, const struct subscribe_task *t,
-                                 bool stop_waiting)
+/* Each of the next three functions returns false if it must continue in a later step. */
+
+static bool add_subscriptions(struct server *s, struct subscribe_task *t, struct client_ctx *c)
 {
-    for (uint32_t i = 0; i < t->n; i++)
-        if (!t->subscriptions[i]->is_confirmed &&
-            t->subscriptions[i]->client_ctx->port != PORT_SENTINEL &&
-            !pubsub_is_change_acked(s, t->subscriptions[i]->channel->first_change, stop_waiting))
-            return false;
+    /* The user's permissions may have changed since the first step. */
+    const bool must_authorize = t->n_added > 0 && c->is_restricted;
+    struct bytes name;
+
+    for (uint32_t n = 0; t->n_added < t->n && !t->is_denied; n++) {
+        if (!pubsub_may_continue(s, n)) return false;
+        check(get_blob(&t->names, &name));
+        t->is_denied = must_authorize &&
+                       !acl_channel_allowed(c->user, name, t->kind == CHANNEL_PATTERN);
+        if (t->is_denied) break;
+        struct subscription *l = subscription_find(s, c, t->kind, name);
+        if (l == NULL) l = subscription_new(s, c, t->kind, name);
+        if (!l->is_confirmed)
+            t->awaited_change = max_u64(t->awaited_change, l->channel->first_change);
+        t->subscriptions[t->n_added++] = l;
+    }
     return true;
 }
 
-/* Confirms the subscriptions, also if some server has not acknowledged them in time. */
-static void subscribe_confirm(struct server *s, struct task *task)
+/* Gives up on a server that does not acknowledge the subscriptions in time. */
+static bool await_acks(struct server *s, struct subscribe_task *t)
 {
-    const struct subscribe_task *t = (struct subscribe_task *)(void *)task;
-    struct reply r = {&task->reply->bytes, task->resp};
-
-    (void)are_all_acknowledged(s, t, true);
-
-    for (uint32_t i = 0; i < t->n; i++)
-        confirm_subscription(&r, t->subscriptions[i]);
-    for (uint32_t i = 0; i < t->n; i++) {
-        const struct pending_reply *held = t->subscriptions[i]->held_messages;
-        if (held != NULL) buf_put(r.out, held->bytes.at, held->bytes.len);
-        pubsub_free_held_messages(s, t->subscriptions[i]);
+    if (t->awaited_change != 0 && !pubsub_is_change_acked(s, t->awaited_change, false)) {
+        const struct instant deadline = schedule_ack_timeout(s, &t->task);
+        if (!server_request_timed_out(s, deadline, s->timeouts_postponed_until)) return false;
+        (void)pubsub_is_change_acked(s, t->awaited_change, true);
     }
+    t->awaited_change = 0;
+    return true;
+}
+
+static bool confirm_subscriptions(struct server *s, struct subscribe_task *t, struct client_ctx *c)
+{
+    for (uint32_t n = 0; t->n_confirmed < t->n_added; n++) {
+        if (!pubsub_may_continue(s, n)) {
+            pubsub_hold_messages(s, c); /* The confirmations so far are not sent yet. */
+            return false;
+        }
+        confirm_subscription(TASK_REPLY(&t->task), t->subscriptions[t->n_confirmed++]);
+    }
+    return true;
 }
 
 static bool subscribe_step(struct server *s, struct task *task)
 {
-    if (!are_all_acknowledged(s, (struct subscribe_task *)(void *)task, false)) {
-        schedule_ack_timeout(s, task);
+    struct subscribe_task *t = (struct subscribe_task *)(void *)task;
+    struct client_ctx *c = task->reply->client_ctx;
+
+    if (!add_subscriptions(s, t, c) || !await_acks(s, t) || !confirm_subscriptions(s, t, c))
         return false;
-    }
-    subscribe_confirm(s, task);
+    if (t->is_denied) reply_error(TASK_REPLY(task), "NOPERM No permissions to access a channel");
+    if (t->is_in_exec || c->deferred_pushes == NULL) return true;
+    buf_put(&task->reply->bytes, c->deferred_pushes->bytes.at, c->deferred_pushes->bytes.len);
+    pubsub_free_held_messages(s, c);
     return true;
 }
 
@@ -97,10 +138,8 @@ static void subscribe_end(struct server *s, struct task *task)
     mem_free(s->mem, t->subscriptions, t->n * sizeof(struct subscription *));
 }
 
-static const struct task_kind subscribe_kind = {.size = sizeof(struct subscribe_task),
-                                                .step = subscribe_step,
-                                                .on_timeout = subscribe_confirm,
-                                                .cleanup = subscribe_end};
+static const struct task_kind subscribe_kind = {
+    .size = sizeof(struct subscribe_task), .step = subscribe_step, .cleanup = subscribe_end};
 
 void pubsub_subscribe(struct server *s, struct client_ctx *c, enum subscription_kind kind,
                       const struct bytes *args, uint32_t n_args)
@@ -108,13 +147,11 @@ void pubsub_subscribe(struct server *s, struct client_ctx *c, enum subscription_
     struct subscribe_task *t = task_new(s, c, &subscribe_kind);
 
     t->task.reply->is_muted = false; /* CLIENT REPLY does not suppress push messages. */
+    t->kind = kind;
+    t->names = keep_names(s, &t->task, args, n_args);
+    t->is_in_exec = c->deferred_pushes != NULL;
     t->n = n_args - 1;
     t->subscriptions = mem_alloc(s->mem, t->n * sizeof(struct subscription *));
-    for (uint32_t i = 0; i < t->n; i++) {
-        t->subscriptions[i] = subscription_find(s, c, kind, args[i + 1]);
-        if (t->subscriptions[i] == NULL)
-            t->subscriptions[i] = subscription_new(s, c, kind, args[i + 1]);
-    }
     task_start(s, &t->task);
 }
 
@@ -133,7 +170,7 @@ static void confirm_interests(struct server *s, struct task *t)
 static bool confirm_interests_step(struct server *s, struct task *t)
 {
     if (!pubsub_is_change_acked(s, s->channel->interests_change, false)) {
-        schedule_ack_timeout(s, t);
+        t->deadline = schedule_ack_timeout(s, t);
         return false;
     }
     confirm_interests(s, t);
@@ -178,36 +215,65 @@ static void unsubscribe_and_reply(struct server *s, struct reply *r, struct subs
     reply_int(r, count_client_subscriptions(c, kind));
 }
 
-static void unsubscribe_all(struct server *s, struct reply *r, struct client_ctx *c,
-                            enum subscription_kind kind)
-{
-    bool any = false;
+struct unsubscribe_task {
+    struct task task;
+    enum subscription_kind kind;
+    struct cursor names;       /* The remaining names, as blobs. */
+    struct subscription *next; /* For a command without names: the next subscription to visit. */
+};
 
-    for (struct subscription *next, *l = c->subscriptions; l != NULL; l = next) {
-        next = l->next;
-        if (l->channel->kind != kind) continue;
-        unsubscribe_and_reply(s, r, l);
-        any = true;
+static bool unsubscribe_step(struct server *s, struct task *task)
+{
+    struct unsubscribe_task *t = (struct unsubscribe_task *)(void *)task;
+    const struct client_ctx *c = task->reply->client_ctx;
+    struct bytes name;
+
+    for (uint32_t n = 0; t->next != NULL || cursor_remaining(&t->names) > 0; n++) {
+        struct subscription *l = t->next;
+        if (!pubsub_may_continue(s, n)) return false;
+        if (l != NULL) {
+            t->next = l->next;
+        } else {
+            check(get_blob(&t->names, &name));
+            l = subscription_find(s, c, t->kind, name);
+            if (l == NULL) unsubscribe_reply(TASK_REPLY(task), c, t->kind, name);
+        }
+        if (l != NULL && l->channel->kind == t->kind) unsubscribe_and_reply(s, TASK_REPLY(task), l);
     }
-    if (!any) unsubscribe_reply(r, c, kind, (struct bytes){NULL, 0});
+    if (task->reply->bytes.len == 0)
+        unsubscribe_reply(TASK_REPLY(task), c, t->kind, (struct bytes){NULL, 0});
+    return true;
 }
 
 void pubsub_unsubscribe(struct server *s, struct client_ctx *c, enum subscription_kind kind,
                         const struct bytes *args, uint32_t n_args)
 {
-    struct pending_reply *a = pending_reply_reserve(c);
-    struct reply r = {&a->bytes, c->resp};
+    static const struct task_kind unsubscribe_kind = {.size = sizeof(struct unsubscribe_task),
+                                                      .step = unsubscribe_step};
+    struct unsubscribe_task *t = task_new(s, c, &unsubscribe_kind);
 
-    a->is_muted = false; /* CLIENT REPLY does not suppress push messages. */
-    if (n_args == 1) unsubscribe_all(s, &r, c, kind);
-    for (uint32_t i = 1; i < n_args; i++) {
-        struct subscription *l = subscription_find(s, c, kind, args[i]);
-        if (l != NULL)
-            unsubscribe_and_reply(s, &r, l);
-        else
-            unsubscribe_reply(&r, c, kind, args[i]);
-    }
-    pending_reply_mark_ready(s, a);
+    t->task.reply->is_muted = false; /* CLIENT REPLY does not suppress push messages. */
+    t->kind = kind;
+    t->names = keep_names(s, &t->task, args, n_args);
+    if (n_args == 1) t->next = c->subscriptions;
+    task_start(s, &t->task);
+}
+
+/* ---- RESET ---- */
+
+static bool reset_step(struct server *s, struct task *t)
+{
+    task_schedule_wakeup(s, s->now);
+    if (hmap_find(&s->channel->abandoned, t->reply->client_ctx->conn.v) != NULL) return false;
+    reply_simple(TASK_REPLY(t), "RESET");
+    return true;
+}
+
+bool pubsub_delay_reset_reply(struct server *s, struct client_ctx *c)
+{
+    if (hmap_find(&s->channel->abandoned, c->conn.v) == NULL) return false;
+    task_start(s, task_new_wait(s, c, reset_step, NULL));
+    return true;
 }
 
 /* ---- PUBSUB ---- */
@@ -238,17 +304,44 @@ static uint64_t count_cluster_subscribers(const struct server *s, enum subscript
     return n;
 }
 
+struct numsub_task {
+    struct task task;
+    enum subscription_kind kind;
+    struct cursor names; /* The remaining names, as blobs. */
+    bool has_scope;
+    struct pubsub_scope scope;
+};
+
+static bool numsub_step(struct server *s, struct task *task)
+{
+    struct numsub_task *t = (struct numsub_task *)(void *)task;
+    const struct pubsub_scope *scope = t->has_scope ? &t->scope : NULL;
+    struct bytes name;
+
+    for (uint32_t n = 0; cursor_remaining(&t->names) > 0; n++) {
+        if (!pubsub_may_continue(s, n)) return false;
+        check(get_blob(&t->names, &name));
+        reply_bulk(TASK_REPLY(task), name);
+        reply_int(TASK_REPLY(task), (int64_t)count_cluster_subscribers(s, t->kind, scope, name));
+    }
+    return true;
+}
+
 void pubsub_numsub(struct server *s, struct client_ctx *c, enum subscription_kind kind,
                    const struct pubsub_scope *scope, const struct bytes *args, uint32_t n_args)
 {
-    struct reply r = immediate_reply_begin(c);
+    static const struct task_kind numsub_kind = {.size = sizeof(struct numsub_task),
+                                                 .step = numsub_step};
+    struct numsub_task *t = task_new(s, c, &numsub_kind);
+    struct bytes subcommand;
 
-    reply_array(&r, 2 * (uint64_t)(n_args - 2));
-    for (uint32_t i = 2; i < n_args; i++) {
-        reply_bulk(&r, args[i]);
-        reply_int(&r, (int64_t)count_cluster_subscribers(s, kind, scope, args[i]));
-    }
-    immediate_reply_end(s, c);
+    t->kind = kind;
+    t->names = keep_names(s, &t->task, args, n_args);
+    check(get_blob(&t->names, &subcommand));
+    t->has_scope = scope != NULL;
+    if (scope != NULL) t->scope = *scope;
+    reply_array(TASK_REPLY(&t->task), 2 * (uint64_t)(n_args - 2));
+    task_start(s, &t->task);
 }
 
 void pubsub_channels(struct server *s, struct client_ctx *c, enum subscription_kind kind,

@@ -163,28 +163,21 @@ static struct pending_reply *append_large_message(struct server *s, struct pendi
 
 /* ---- messages that arrive before the confirmation ---- */
 
-/* Starts to hold the client's messages until the subscription is confirmed. Returns false if the
- * message was published for an earlier subscriber. The next messages of that publisher may not
- * have been sent, so delivering this one could leave a gap. */
-static bool hold_messages(struct server *s, struct subscription *l, const struct pubsub_delivery *d)
+void pubsub_hold_messages(struct server *s, struct client_ctx *c)
 {
-    struct client_ctx *c = l->client_ctx;
-
-    if (d->known_change < l->channel->first_change) return false;
-    if (c->deferred_pushes != NULL) return true;
-    c->deferred_pushes = l->held_messages = mem_alloc(s->mem, sizeof *l->held_messages);
-    *l->held_messages = (struct pending_reply){
+    if (c->deferred_pushes != NULL) return;
+    c->deferred_pushes = mem_alloc(s->mem, sizeof *c->deferred_pushes);
+    *c->deferred_pushes = (struct pending_reply){
         .state = PENDING_REPLY_READY, .client_ctx = c, .bytes = buf_new(s->mem)};
-    return true;
 }
 
-void pubsub_free_held_messages(struct server *s, struct subscription *l)
+void pubsub_free_held_messages(struct server *s, struct client_ctx *c)
 {
-    struct pending_reply *held = l->held_messages;
+    struct pending_reply *held = c->deferred_pushes;
 
     if (held == NULL) return;
-    l->client_ctx->deferred_pushes = l->held_messages = NULL;
-    l->client_ctx->pending_reply_bytes -= held->counted_bytes;
+    c->deferred_pushes = NULL;
+    c->pending_reply_bytes -= held->counted_bytes;
     client_memory_release_reply(s, held);
     buf_free(&held->bytes);
     mem_free(s->mem, held, sizeof *held);
@@ -222,14 +215,22 @@ void pubsub_deliver_to_channel(struct server *s, const struct pubsub_channel *ch
                                                                  : COMMAND_SUBSCRIBE;
     const uint32_t ports = receiving_ports(s, d);
     struct external_section frames[2] = {{0}, {0}};
-    struct subscription *l;
+    const struct hmap *abandoned = &s->channel->abandoned;
+    void *value;
 
-    for (uint64_t at = 0; (l = hmap_next_value(&channel->local_subscriptions, &at)) != NULL;) {
+    for (uint64_t at = 0, conn; hmap_next(&channel->local_subscriptions, &at, &conn, &value);) {
+        if (UNLIKELY(abandoned->count > 0) && hmap_find(abandoned, conn) != NULL) continue;
+        const struct subscription *l = value;
         struct client_ctx *c = l->client_ctx;
         if (UNLIKELY((ports >> c->port & 1) == 0)) continue;
         if (UNLIKELY(c->is_restricted) && !notify_is_visible(c, via, d->name, &d->payload))
             continue;
-        if (UNLIKELY(!l->is_confirmed) && !hold_messages(s, l, d)) continue;
+        if (UNLIKELY(!l->is_confirmed)) {
+            /* Skip a message that was published for an earlier subscriber. The next messages of
+             * that publisher may not have been sent, so this one could leave a gap. */
+            if (d->known_change < channel->first_change) continue;
+            pubsub_hold_messages(s, c);
+        }
         struct pending_reply *a = pubsub_begin_push(s, c, len);
         if (a == NULL) continue;
         struct external_section *frame = &frames[c->resp == 3];

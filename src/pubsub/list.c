@@ -1,16 +1,26 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Lists or counts the distinct channels that have subscribers on any server.
  *
- * The command visits all channels immediately. When matching has used up its budget, the remaining
- * names are copied, and matched in later event loop iterations. */
+ * The command visits the tables of all servers together, in the order of the channels' positions
+ * (channel_table.h), and continues in the next event loop iteration when its budget is used up. So
+ * it reports each channel at most once, and every channel that has subscribers throughout. */
 #include "acl/check.h"
+#include "base/minmax.h"
 #include "pubsub/pubsub.h"
 #include "route/request/task.h"
 #include "script/cache.h"
 
+enum {
+    CHANNEL_VISIT_STEPS = 256,  /* The cost of finding a channel, in pattern matching steps. */
+    COPIED_BYTES_MAX = 1 << 16, /* A longer list is sent by reference. */
+};
+
 struct channel_listing {
     struct task task;
     enum subscription_kind kind;
+    bool has_scope;
+    struct pubsub_scope scope;
+    uint64_t position; /* The channels before this position were visited. */
     struct buf pattern;
     struct glob glob;
     /* The pattern matching steps (base/glob/glob.h) spent since the command last yielded to the
@@ -46,6 +56,8 @@ static void add_channel(struct channel_listing *l, struct bytes name)
 struct server_table {
     struct server_id server;
     const struct channel_table *table;
+    const struct pubsub_channel *next; /* The result of channel_table_seek(). */
+    uint64_t position;
 };
 
 static bool any_table_has_subscribers(const struct server_table *sets, uint32_t n,
@@ -62,42 +74,30 @@ static bool any_table_has_subscribers(const struct server_table *sets, uint32_t 
     return false;
 }
 
-/* Visits each channel in sets[i] that is not also in sets[0] to sets[i - 1]. */
-static void list_table_channels(struct channel_listing *l, const struct server_table *sets,
-                                uint32_t i, const struct pubsub_scope *scope, uint64_t budget)
+/* Copies the distinct names at the next position to `postponed`. Returns false at the end. */
+static bool visit_next_position(struct channel_listing *l, struct server_table *sets, uint32_t n)
 {
-    struct pubsub_channel *c = NULL;
-    uint64_t at = 0;
+    const struct pubsub_scope *scope = l->has_scope ? &l->scope : NULL;
+    uint64_t first = UINT64_MAX;
 
-    while (channel_table_next(sets[i].table, &at, &c)) {
-        if (c->n_subscribers == 0 || c->kind != l->kind ||
-            !pubsub_scope_includes(scope, sets[i].server, c))
-            continue;
-        glob_search_begin(&l->match, &l->glob, channel_name(c));
-        const enum glob_result result = glob_search_continue(&l->match, &l->spent, budget);
-        if (result == GLOB_MISMATCH || any_table_has_subscribers(sets, i, scope, c)) continue;
-        if (result == GLOB_MATCH)
-            add_channel(l, channel_name(c));
-        else
-            buf_put_blob(&l->postponed, channel_name(c));
+    for (uint32_t i = 0; i < n; i++) {
+        sets[i].position = l->position;
+        sets[i].next = channel_table_seek(sets[i].table, &sets[i].position);
+        first = min_u64(first, sets[i].position);
     }
-}
-
-static void list_all_tables(const struct server *s, struct channel_listing *l,
-                            const struct pubsub_scope *scope)
-{
-    const uint64_t n_max = s->channel->peers.count + 1;
-    struct server_table *sets = mem_alloc(s->mem, n_max * sizeof *sets);
-    uint32_t n = 0;
-    const struct pubsub_peer *o;
-
-    sets[n++] = (struct server_table){s->identity.server, &s->channel->local_channels};
-    for (uint64_t at = 0; (o = hmap_next_value(&s->channel->peers, &at)) != NULL;)
-        if (peer_send_conn_id(s, o->id).v != 0)
-            sets[n++] = (struct server_table){o->id, &o->subscriptions};
-    for (uint32_t i = 0; i < n; i++)
-        list_table_channels(l, sets, i, scope, s->channel->match_queue.budget_steps);
-    mem_free(s->mem, sets, n_max * sizeof *sets);
+    if (first >= channel_table_first_position(l->kind + 1)) return false;
+    l->position = first + 1;
+    l->next = l->postponed.len = 0;
+    for (uint32_t i = 0; i < n; i++) {
+        if (sets[i].position != first) continue;
+        for (const struct pubsub_channel *c = sets[i].next; c != NULL; c = c->next) {
+            l->spent += CHANNEL_VISIT_STEPS + c->len;
+            if (c->n_subscribers > 0 && pubsub_scope_includes(scope, sets[i].server, c) &&
+                !any_table_has_subscribers(sets, i, scope, c))
+                buf_put_blob(&l->postponed, channel_name(c));
+        }
+    }
+    return true;
 }
 
 /* Continues with the postponed names. Returns false if the budget is used up before the end. */
@@ -118,11 +118,30 @@ static bool match_postponed(struct channel_listing *l, uint64_t budget)
     return true;
 }
 
+/* Returns false if the budget is used up before the end. */
+static bool list_all_tables(const struct server *s, struct channel_listing *l, uint64_t budget)
+{
+    const uint64_t n_max = s->channel->peers.count + 1;
+    struct server_table *sets = mem_alloc(s->mem, n_max * sizeof *sets);
+    uint32_t n = 0;
+    const struct pubsub_peer *o;
+    bool is_done = false;
+
+    sets[n++] = (struct server_table){s->identity.server, .table = &s->channel->local_channels};
+    for (uint64_t at = 0; (o = hmap_next_value(&s->channel->peers, &at)) != NULL;)
+        if (peer_send_conn_id(s, o->id).v != 0)
+            sets[n++] = (struct server_table){o->id, .table = &o->subscriptions};
+    while (!is_done && match_postponed(l, budget) && l->spent < budget)
+        is_done = !visit_next_position(l, sets, n);
+    mem_free(s->mem, sets, n_max * sizeof *sets);
+    return is_done;
+}
+
 static bool listing_step(struct server *s, struct task *task)
 {
     struct channel_listing *l = (struct channel_listing *)(void *)task;
     struct reply r = {&task->reply->bytes, task->resp};
-    const bool is_done = match_postponed(l, s->channel->match_queue.budget_steps);
+    const bool is_done = list_all_tables(s, l, s->channel->match_queue.budget_steps);
 
     scripts_charge_glob_time(s->scripts, l->spent);
     l->spent = 0;
@@ -132,10 +151,15 @@ static bool listing_step(struct server *s, struct task *task)
     }
     if (l->kind == CHANNEL_PATTERN) {
         reply_int(&r, (int64_t)l->n_found);
-    } else {
-        reply_array(&r, l->n_found);
-        buf_put(r.out, l->found.at, l->found.len);
+        return true;
     }
+    const size_t len = l->found.len;
+    reply_array(&r, l->n_found);
+    if (len <= COPIED_BYTES_MAX)
+        buf_put(r.out, l->found.at, len);
+    else
+        task->reply->external = (struct external_section){
+            .block = block_from_buf(&l->found), .len = len, .insert_offset = r.out->len};
     return true;
 }
 
@@ -161,6 +185,8 @@ void pubsub_list_channels(struct server *s, struct client_ctx *c, enum subscript
     l->pattern = l->found = l->postponed = buf_new(s->mem);
     buf_put(&l->pattern, pattern.at, pattern.len);
     l->glob = glob_compile(s->mem, buf_bytes(&l->pattern));
-    list_all_tables(s, l, scope);
+    l->position = channel_table_first_position(kind);
+    l->has_scope = scope != NULL;
+    if (scope != NULL) l->scope = *scope;
     task_start(s, &l->task);
 }

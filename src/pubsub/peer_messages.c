@@ -26,6 +26,7 @@
  * complete MONITOR lines. */
 #include "base/mutation.h"
 #include "pubsub/pubsub.h"
+#include "route/request/task.h"
 
 enum { PART_FIRST = 1 << 6, PART_LAST = 1 << 7, PART_KIND_MASK = PART_FIRST - 1 };
 enum { PART_KIND_MONITOR = N_CHANNEL_KINDS };
@@ -33,11 +34,10 @@ enum { WANTS_KEYS = 1, WANTS_SCRIPT_LINES = 2 };
 enum {
     PUBSUB_FEATURE = 3, /* The first feature level that has pub/sub messages. */
     SUBSCRIPTIONS_MESSAGE_BYTES = 64 << 10,
-    MESSAGES_PER_ITERATION = 16,
+    MESSAGES_PER_ITERATION = 4,
     /* A published message is split into parts of at most this size. A larger peer message
      * could be overtaken by later ones (P1 in peer.h). */
     PART_BYTES = 128 << 10,
-    CLEARED_PER_SWEEP = 4096,
     ACK_TIMEOUT_MS = 300,
     /* Limits on buffering the parts of published messages that arrive out of order. */
     REORDER_WAIT_MS = 200,
@@ -74,23 +74,13 @@ struct buf *pubsub_message_begin(struct server *s, struct server_id to,
 
 /* ---- sending this server's subscriptions ---- */
 
-static void unlink_from_change_list(struct pubsub *pubsub, struct pubsub_channel *c)
-{
-    if (c->last_change == 0) return;
-    *(c->older != NULL ? &c->older->newer : &pubsub->oldest) = c->newer;
-    *(c->newer != NULL ? &c->newer->older : &pubsub->newest) = c->older;
-}
-
 void pubsub_on_channel_changed(struct server *s, struct pubsub_channel *c)
 {
     struct pubsub *pubsub = s->channel;
 
-    unlink_from_change_list(pubsub, c);
+    if (c->last_change != 0) omap_remove(pubsub->changes, c->last_change);
     c->last_change = ++pubsub->last_change;
-    c->older = pubsub->newest;
-    c->newer = NULL;
-    *(pubsub->newest != NULL ? &pubsub->newest->newer : &pubsub->oldest) = c;
-    pubsub->newest = c;
+    *omap_find_or_insert(pubsub->changes, c->last_change) = c;
     pubsub->has_unsent = true;
 }
 
@@ -111,17 +101,12 @@ void pubsub_update_interests(struct server *s)
     notify_apply_interests(s);
 }
 
-/* Returns the channel with the oldest subscription change that has not been sent to the
- * server `o`. */
-static const struct pubsub_channel *first_unsent_channel(const struct pubsub *pubsub,
-                                                         const struct pubsub_peer *o)
+/* Returns the channel whose last change is the first one after `change`, or NULL. */
+static struct pubsub_channel *changed_after(const struct pubsub *pubsub, uint64_t change)
 {
-    const struct pubsub_channel *c = pubsub->newest;
+    void *c;
 
-    if (o->sent_change == 0) return pubsub->oldest;
-    while (c != NULL && c->last_change > o->sent_change)
-        c = c->older;
-    return c != NULL ? c->newer : pubsub->oldest;
+    return omap_seek(pubsub->changes, change + 1, &change, &c) ? c : NULL;
 }
 
 /* Sends this server's unsent subscription changes to one server. Returns false if some
@@ -129,7 +114,7 @@ static const struct pubsub_channel *first_unsent_channel(const struct pubsub *pu
 static bool send_subscription_changes(struct server *s, struct pubsub_peer *o)
 {
     const struct pubsub *pubsub = s->channel;
-    const struct pubsub_channel *c = first_unsent_channel(pubsub, o);
+    const struct pubsub_channel *c = changed_after(pubsub, o->sent_change);
 
     o->change_sent_at = s->now;
     for (uint32_t i = 0; i < MESSAGES_PER_ITERATION; i++) {
@@ -142,11 +127,12 @@ static bool send_subscription_changes(struct server *s, struct pubsub_peer *o)
         buf_put_u8(body,
                    (uint8_t)((pubsub->interests.wants_changed_keys ? WANTS_KEYS : 0) |
                              (pubsub->interests.wants_script_commands ? WANTS_SCRIPT_LINES : 0)));
-        for (; c != NULL && body->len - upto_at < SUBSCRIPTIONS_MESSAGE_BYTES; c = c->newer) {
+        while (c != NULL && body->len - upto_at < SUBSCRIPTIONS_MESSAGE_BYTES) {
             buf_put_u8(body, (uint8_t)c->kind);
             buf_put_varint(body, c->n_subscribers);
             buf_put_blob(body, channel_name(c));
             o->sent_change = c->last_change;
+            c = changed_after(pubsub, o->sent_change);
         }
         if (c == NULL) o->sent_change = pubsub->last_change;
         store_u64le(body->at + upto_at, o->sent_change);
@@ -158,22 +144,27 @@ static bool send_subscription_changes(struct server *s, struct pubsub_peer *o)
 
 /* Frees the channels that have no subscribers. The caller must first have sent all
  * subscription changes to all connected servers, so that they know that these channels
- * are unused. */
-static void free_empty_channels(struct pubsub *pubsub)
+ * are unused. Returns false if more than `n_max` channels had to be checked. */
+static bool free_empty_channels(struct server *s, uint32_t n_max)
 {
-    for (struct pubsub_channel *older, *c = pubsub->newest;
-         c != NULL && c->last_change > pubsub->cleaned_change; c = older) {
-        older = c->older;
+    struct pubsub *pubsub = s->channel;
+
+    for (; n_max > 0; n_max--) {
+        struct pubsub_channel *c = changed_after(pubsub, pubsub->cleaned_change);
+        if (c == NULL) return true;
+        pubsub->cleaned_change = c->last_change;
         if (c->n_subscribers > 0) continue;
-        unlink_from_change_list(pubsub, c);
+        omap_remove(pubsub->changes, c->last_change);
         channel_table_remove(&pubsub->local_channels, c);
     }
-    pubsub->cleaned_change = pubsub->last_change;
+    task_schedule_wakeup(s, s->now);
+    return false;
 }
 
 void pubsub_end_iteration(struct server *s)
 {
     struct pubsub *pubsub = s->channel;
+    const uint32_t n_checks_max = pubsub_free_in_steps(s);
     bool has_sent_all = true;
 
     monitor_flush(s);
@@ -190,8 +181,7 @@ void pubsub_end_iteration(struct server *s)
         if (o->sent_change < pubsub->last_change)
             has_sent_all = send_subscription_changes(s, o) && has_sent_all;
     }
-    if (has_sent_all) free_empty_channels(pubsub);
-    pubsub->has_unsent = !has_sent_all;
+    pubsub->has_unsent = !has_sent_all || !free_empty_channels(s, n_checks_max);
 }
 
 /* This function waits for the acknowledgements of disconnected servers too, because their
@@ -218,14 +208,12 @@ bool pubsub_is_change_acked(struct server *s, uint64_t change, bool stop_waiting
 
 static void discard_peer_subscriptions(struct server *s, struct pubsub_peer *o)
 {
-    struct pubsub *pubsub = s->channel;
+    struct channel_table *table = mem_alloc(s->mem, sizeof *table);
 
-    /* Finish freeing the previously discarded subscriptions, so that `discarded_channels` can take
-     * those of `o`. pubsub_sweep() frees them gradually, so `discarded_channels` is usually empty
-     * by now. */
-    (void)channel_table_clear(&pubsub->discarded_channels, UINT32_MAX);
-    channel_table_move(&pubsub->discarded_channels, &o->subscriptions);
     o->received_change = 0;
+    channel_table_move(table, &o->subscriptions);
+    table->next_discarded = s->channel->discarded_channels;
+    s->channel->discarded_channels = table;
 }
 
 /* A restarted server has no subscribers, so its old subscriptions are discarded. */
@@ -281,7 +269,6 @@ void pubsub_sweep(struct server *s)
     struct pubsub *pubsub = s->channel;
     struct pubsub_peer *o;
 
-    (void)channel_table_clear(&pubsub->discarded_channels, CLEARED_PER_SWEEP);
     free_removed_server(s);
     pubsub_update_interests(s);
     changed_keys_sweep(s);

@@ -17,7 +17,11 @@
  *       subscribers is kept until that change has been sent to all servers.
  *  CH4  A subscription counts in its client's number of subscriptions only after the confirmation.
  *       PUBLISH counts it as soon as the publisher's server knows it. Such a message is held, and
- *       sent after the confirmation. */
+ *       sent after the confirmation.
+ *
+ * An event loop iteration adds, confirms or ends only a limited number of subscriptions. So a large
+ * command takes effect gradually, and the many subscriptions of a client that has disconnected are
+ * counted for a few more iterations. */
 #pragma once
 
 #include "pubsub/channel_table.h"
@@ -27,13 +31,11 @@
 
 /* One subscription of one client. */
 struct subscription {
-    struct client_ctx *client_ctx;
+    struct client_ctx *client_ctx; /* Invalid if the client is in pubsub.abandoned. */
     struct pubsub_channel *channel;
     /* The subscription has been confirmed to the client. */
     bool is_confirmed;
-    /* The client's messages since the first one that this subscription received before its
-     * confirmation, or NULL. */
-    struct pending_reply *held_messages;
+    bool is_sentinel;                  /* The channel is in pubsub.sentinel_channels. */
     struct subscription *next, **prev; /* The list of the client's subscriptions. */
 };
 
@@ -101,16 +103,19 @@ struct pubsub {
      * and are not sent to other servers. */
     struct channel_table sentinel_channels;
     uint64_t last_change;
-    /* The value of `last_change` when channels without subscribers were last freed. */
+    /* The channels that lost their last subscriber up to this change are freed. */
     uint64_t cleaned_change;
-    /* List of the channels that this server's clients subscribe to, ordered by when their
-     * subscriber count last changed. */
-    struct pubsub_channel *oldest, *newest;
+    /* Maps the `last_change` of each channel in `local_channels` to the channel. */
+    struct omap *changes;
+    /* Maps the connection id of a client that has disconnected or sent RESET to the first of its
+     * subscriptions that are not freed yet. They receive no messages. */
+    struct hmap abandoned;
+    uint32_t n_handled; /* The subscriptions that commands have handled in this iteration. */
     /* Maps the id of another server to its pub/sub state (struct pubsub_peer). */
     struct hmap peers;
-    /* The discarded copy of another server's subscriptions, for example after that server
-     * restarted. pubsub_sweep() frees the entries a few thousand at a time. */
-    struct channel_table discarded_channels;
+    /* The list of the discarded copies of other servers' subscriptions, for example after a server
+     * restarted. pubsub_end_iteration() frees them in steps. */
+    struct channel_table *discarded_channels;
     bool has_unsent;
     struct pubsub_interests interests;
     /* The sequence number of the last change to the notifications that this server
@@ -162,6 +167,9 @@ bool pubsub_scope_includes(const struct pubsub_scope *scope, struct server_id se
 /* Replies OK to the client once the other servers know which notifications (keyspace
  * events, changed keys, script commands) this server now requests. */
 void pubsub_reply_after_peer_acks(struct server *s, struct client_ctx *c);
+/* Returns false if pubsub_remove_client() has freed all subscriptions of the client. Otherwise
+ * replies to RESET once they are freed. */
+bool pubsub_delay_reset_reply(struct server *s, struct client_ctx *c);
 
 /* ---- list.c ---- */
 /* Executes PUBSUB CHANNELS, SHARDCHANNELS or, for CHANNEL_PATTERN, NUMPAT. */
@@ -208,6 +216,12 @@ void pubsub_init(struct server *s);
 void pubsub_free(struct server *s);
 /* Ends all subscriptions, key tracking and monitoring of a client. */
 void pubsub_remove_client(struct server *s, struct client_ctx *c);
+/* Returns whether a command that has handled `n_done` subscriptions in this event loop iteration
+ * may handle another one. If not, the next iteration starts without a delay. */
+bool pubsub_may_continue(struct server *s, uint32_t n_done);
+/* Frees some abandoned subscriptions and discarded channels. Returns how many changed channels this
+ * event loop iteration should check for remaining subscribers. */
+uint32_t pubsub_free_in_steps(struct server *s);
 /* Creates an unconfirmed subscription. The client must not be subscribed to `name`
  * yet. */
 struct subscription *subscription_new(struct server *s, struct client_ctx *c,
@@ -254,8 +268,11 @@ void pubsub_deliver_locally(struct server *s, enum subscription_kind kind,
 /* Delivers a Sentinel event to this server's subscribers on one port. */
 void pubsub_deliver_sentinel_event(struct server *s, enum client_port port, struct bytes name,
                                    struct bytes payload);
-/* Frees the subscription's held messages, if any, so that later messages are sent immediately. */
-void pubsub_free_held_messages(struct server *s, struct subscription *l);
+/* Collects the client's next messages in c->deferred_pushes, unless that is already the case. */
+void pubsub_hold_messages(struct server *s, struct client_ctx *c);
+/* Frees the client's held messages, if any, so that later messages are sent immediately. Must not
+ * be called while c->deferred_pushes belongs to an EXEC. */
+void pubsub_free_held_messages(struct server *s, struct client_ctx *c);
 
 /* ---- peer_messages.c ---- */
 enum pubsub_message_kind {
@@ -301,8 +318,7 @@ void pubsub_on_peer_up(struct server *s);
 /* Sends the unsent changes of this server's subscriptions to the other servers. */
 void pubsub_end_iteration(struct server *s);
 /* Does the periodic pub/sub work. Resends the changes of this server's subscriptions to
- * each server that has not acknowledged them in time. Frees part of the discarded copies
- * of other servers' subscriptions. Also calls pubsub_update_interests() and
+ * each server that has not acknowledged them in time. Also calls pubsub_update_interests() and
  * changed_keys_sweep(). */
 void pubsub_sweep(struct server *s);
 /* Handles a pub/sub message from another server. */

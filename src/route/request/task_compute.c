@@ -27,6 +27,20 @@ void task_note_input(const struct server *s, struct task *t, uint64_t bytes)
     t->has_large_input |= task_input_is_large(s, bytes);
 }
 
+struct cursor task_keep_command(const struct server *s, struct task *t, const struct bytes *args,
+                                uint32_t n_args)
+{
+    struct large_command *large = route_find_large_command(s, args);
+
+    if (large == NULL) {
+        forward_put_command(&t->args_buf, args, n_args);
+    } else {
+        t->args_buf = large->encoded;
+        large->encoded = buf_new(s->mem);
+    }
+    return cursor_of(buf_bytes(&t->args_buf));
+}
+
 bool task_compute(struct task *t, void (*compute)(void *arg), void *arg)
 {
     struct task_step *step = t->step;

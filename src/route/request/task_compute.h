@@ -12,6 +12,10 @@
 bool task_input_is_large(const struct server *s, uint64_t bytes);
 /* Reports that the task's following steps compute on `bytes` of input. */
 void task_note_input(const struct server *s, struct task *t, uint64_t bytes);
+/* Stores the command in t->args_buf, in the format of forward_put_command(), and returns it. Takes
+ * constant time for a command that client/large_command.h has prepared. */
+struct cursor task_keep_command(const struct server *s, struct task *t, const struct bytes *args,
+                                uint32_t n_args);
 /* Calls compute(arg), which reports its work with coroutine_charge(). Returns true if the step was
  * suspended meanwhile. The cluster metadata may then have changed, and the client may have
  * disconnected, so `compute` must not hold pointers to either across a charge. At shutdown,

@@ -54,7 +54,7 @@ static void channels_are_found_by_kind_and_name(void **state)
     assert_int_equal(count_patterns(&table), N_CHANNELS / 2);
 
     uint64_t at = 0, seen = 0;
-    for (struct pubsub_channel *c = NULL; channel_table_next(&table, &at, &c);)
+    for (; channel_table_seek(&table, &at) != NULL; at++)
         seen++;
     assert_int_equal(seen, 2 * N_CHANNELS + N_CHANNELS / 2);
     assert_true(channel_table_clear(&table, UINT32_MAX));

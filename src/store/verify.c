@@ -132,7 +132,7 @@ static bool verify_engine(const struct store *s, struct ttl_sum *ttls)
 
     if (store_is_engine_wiped(s) || s->root.gen == 0) return true;
     engine_key_for_prefix(&from, 'D', s->root.gen);
-    bool more = ops->seek(s->reader, engine_key_bytes(&from), &key, &value);
+    bool more = ops->seek_in(s->reader, engine_key_bytes(&from), 0, &key, &value);
     for (; more && engine_key_has_prefix(key, 'D', s->root.gen);
          more = ops->next(s->reader, &key, &value)) {
         if (kv_is_corrupt(value)) return false;

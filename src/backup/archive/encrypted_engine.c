@@ -203,12 +203,6 @@ static bool reader_seek_in(struct kv_reader *r, struct bytes from, uint32_t pref
     return find_first(r, from, false, key, value);
 }
 
-static bool reader_seek(struct kv_reader *r, struct bytes from, struct bytes *key,
-                        struct bytes *value)
-{
-    return reader_seek_in(r, from, 0, key, value);
-}
-
 static bool reader_next(struct kv_reader *r, struct bytes *key, struct bytes *value)
 {
     return r->check != KV_KEY_LOST &&
@@ -252,7 +246,7 @@ static bool txn_get(struct kv_txn *txn, struct bytes key, struct bytes *value)
 static bool txn_seek(struct kv_txn *txn, struct bytes from, struct bytes *key, struct bytes *value)
 {
     reader_release(txn->reader, NULL, 0);
-    return reader_seek(txn->reader, from, key, value) && txn->reader->check != KV_KEY_LOST;
+    return reader_seek_in(txn->reader, from, 0, key, value) && txn->reader->check != KV_KEY_LOST;
 }
 
 static int run_in_inner_txn(struct kv_job *outer, struct kv_txn *inner)
@@ -308,7 +302,6 @@ struct kv encrypted_engine_as_kv(struct encrypted_engine *e)
         .set_deferral = reader_set_deferral,
         .get = reader_get,
         .get_transient = reader_get_transient,
-        .seek = reader_seek,
         .seek_in = reader_seek_in,
         .next = reader_next,
         .last_check = reader_last_check,

@@ -107,17 +107,11 @@ static bool reader_seek_in(struct kv_reader *r, struct bytes from, uint32_t pref
     return lmdb_cursor_seek(&r->cursor, from) && return_current_record(r, key, value);
 }
 
-static bool reader_seek(struct kv_reader *r, struct bytes from, struct bytes *key,
-                        struct bytes *value)
-{
-    return reader_seek_in(r, from, 0, key, value);
-}
-
 static bool reader_get(struct kv_reader *r, struct bytes key, struct bytes *value)
 {
     struct bytes found;
 
-    return reader_seek(r, key, &found, value) && bytes_equal(found, key);
+    return reader_seek_in(r, key, 0, &found, value) && bytes_equal(found, key);
 }
 
 static bool reader_next(struct kv_reader *r, struct bytes *key, struct bytes *value)
@@ -223,7 +217,6 @@ struct kv kv_lmdb_as_kv(struct kv_lmdb *l)
         .reader_close = reader_close,
         .release = reader_release,
         .get = reader_get,
-        .seek = reader_seek,
         .seek_in = reader_seek_in,
         .next = reader_next,
         .last_check = reader_last_check,

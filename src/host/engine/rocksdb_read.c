@@ -636,12 +636,6 @@ static bool reader_seek_in(struct kv_reader *r, struct bytes from, uint32_t pref
     return reader_seek_with_gaps(r, from, prefix_len, NULL, key, value);
 }
 
-static bool reader_seek(struct kv_reader *r, struct bytes from, struct bytes *key,
-                        struct bytes *value)
-{
-    return reader_seek_in(r, from, 0, key, value);
-}
-
 static bool reader_next(struct kv_reader *r, struct bytes *key, struct bytes *value)
 {
     if (r->iterator != NULL && r->iterator->is_at_gap) {
@@ -759,8 +753,8 @@ bool rocks_fill_key_filter(struct kv_rocksdb *e, struct engine_key *next)
     uint64_t bytes = 0;
     const bool is_incomplete = f != NULL && f->first_serial == 0;
     bool more = is_incomplete &&
-                reader_seek(r, next->len > 0 ? engine_key_bytes(next) : BYTES_OF("D"), &key,
-                            &value);
+                reader_seek_in(r, next->len > 0 ? engine_key_bytes(next) : BYTES_OF("D"), 0, &key,
+                               &value);
 
     for (; more && key.at[0] == 'D' && bytes < FILTER_STEP_BYTES;
          more = reader_next(r, &key, &value)) {
@@ -785,7 +779,6 @@ void rocks_set_read_ops(struct kv_ops *ops)
     ops->get = reader_get;
     ops->get_transient = reader_get_transient;
     ops->is_cached = reader_is_cached;
-    ops->seek = reader_seek;
     ops->seek_in = reader_seek_in;
     ops->seek_with_gaps = reader_seek_with_gaps;
     ops->next = reader_next;

@@ -18,7 +18,7 @@ static uint64_t count_and_find_record(struct kv kv, uint64_t wanted_index, struc
     struct bytes current_key, value;
     uint64_t n = 0;
 
-    for (bool more = kv.ops->seek(reader, BYTES_OF("D"), &current_key, &value); more;
+    for (bool more = kv.ops->seek_in(reader, BYTES_OF("D"), 0, &current_key, &value); more;
          more = kv.ops->next(reader, &current_key, &value))
         if (!kv_is_control_key(current_key) && n++ <= wanted_index)
             engine_key_set(key, current_key);

@@ -48,7 +48,7 @@ static struct record_counts count_records(const struct machine *m, uint64_t want
     struct record_counts c = {0};
     struct bytes key, value;
 
-    for (bool more = kv.ops->seek(reader, BYTES_OF("D"), &key, &value); more;
+    for (bool more = kv.ops->seek_in(reader, BYTES_OF("D"), 0, &key, &value); more;
          more = kv.ops->next(reader, &key, &value)) {
         const enum kv_check_result result = kv.ops->last_check(reader);
         if (key.at[0] != 'D' && key.at[0] != 'P' && key.at[0] != 'T') continue;

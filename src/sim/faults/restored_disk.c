@@ -50,7 +50,7 @@ static int copy_engine_records(struct kv_job *job, struct kv_txn *txn)
     struct bytes key, value;
     int error = 0;
 
-    for (bool more = from->ops->seek(reader, (struct bytes){NULL, 0}, &key, &value);
+    for (bool more = from->ops->seek_in(reader, (struct bytes){NULL, 0}, 0, &key, &value);
          more && error == 0; more = from->ops->next(reader, &key, &value))
         error = job->ops->put(txn, key, kv_is_corrupt(value) ? checksum_corrupt_value() : value);
     from->ops->reader_close(from->engine, reader);

@@ -76,7 +76,7 @@ static uint32_t pick_intact_record(struct workload_client *c, struct engine_key 
     engine_key_for_root(&root_key, world_group_under_test(w));
     bool more = kv.ops->get(reader, engine_key_bytes(&root_key), &value) &&
                 root_record_decode(value, &w->mem, &root) &&
-                kv.ops->seek(reader, BYTES_OF("D"), &key, &value);
+                kv.ops->seek_in(reader, BYTES_OF("D"), 0, &key, &value);
     for (; more; more = kv.ops->next(reader, &key, &value)) {
         const enum kv_check_result result = kv.ops->last_check(reader);
         if (!may_corrupt_record(c->run, key, &root, &root_key) || result == KV_UNCHECKED) continue;

@@ -45,7 +45,7 @@ enum item_read checkpoint_iter_seek(struct checkpoint_iter *it, const struct eng
 {
     it->must_seek = it->has_gaps = false;
     it->kv.ops->release(it->reader, NULL, 0);
-    if (!it->kv.ops->seek(it->reader, engine_key_bytes(from), &out->key, &out->value))
+    if (!it->kv.ops->seek_in(it->reader, engine_key_bytes(from), 0, &out->key, &out->value))
         return ITEM_READ_END;
     return enter_record(it, out);
 }

@@ -143,11 +143,9 @@ struct kv_ops {
     bool (*get_transient)(struct kv_reader *reader, struct bytes key, struct bytes *value);
     /* Returns whether get() can look up `key` without waiting for the disk. */
     bool (*is_cached)(struct kv_reader *reader, struct bytes key);
-    /* Moves the cursor to the first key >= `from`. Returns false if there is none. */
-    bool (*seek)(struct kv_reader *reader, struct bytes from, struct bytes *key,
-                 struct bytes *value);
-    /* Like seek(), but the iteration covers only the keys that start with the first `prefix_len`
-     * bytes of `from`. It therefore never has to skip other shards' deleted records. */
+    /* Moves the cursor to the first key >= `from`. Returns false if there is none. The iteration
+     * covers only the keys that start with the first `prefix_len` bytes of `from`, so that it does
+     * not have to skip other shards' deleted records. With 0, it covers all keys. */
     bool (*seek_in)(struct kv_reader *reader, struct bytes from, uint32_t prefix_len,
                     struct bytes *key, struct bytes *value);
     /* Like seek_in(), but this call and each following next() pass a limited number of deleted

@@ -410,12 +410,6 @@ static bool reader_seek_in(struct kv_reader *r, struct bytes from, uint32_t pref
     return true;
 }
 
-static bool reader_seek(struct kv_reader *r, struct bytes from, struct bytes *key,
-                        struct bytes *value)
-{
-    return reader_seek_in(r, from, 0, key, value);
-}
-
 static bool reader_next(struct kv_reader *r, struct bytes *key, struct bytes *value)
 {
     return r->cursor_len > 0 &&
@@ -610,7 +604,6 @@ struct kv kv_memory_as_kv(struct kv_memory *m)
         .get = reader_get,
         .get_transient = reader_get_transient,
         .is_cached = reader_is_cached,
-        .seek = reader_seek,
         .seek_in = reader_seek_in,
         .next = reader_next,
         .last_check = reader_last_check,

@@ -68,7 +68,7 @@ void scrub_step_verify(struct scrub_step *step, const struct kv_ops *ops)
 {
     struct bytes key, value;
     uint64_t bytes = 0;
-    bool more = ops->seek(step->reader, engine_key_bytes(&step->next), &key, &value);
+    bool more = ops->seek_in(step->reader, engine_key_bytes(&step->next), 0, &key, &value);
 
     step->n_records = step->n_unchecked = step->n_recovered = 0;
     step->corrupt.len = step->rewrites.len = 0;

@@ -320,7 +320,7 @@ static uint64_t hash_engine(struct kv kv)
     struct bytes key, value;
     uint64_t hash = 0;
 
-    for (bool more = kv.ops->seek(reader, BYTES_OF("A"), &key, &value); more;
+    for (bool more = kv.ops->seek_in(reader, BYTES_OF("A"), 0, &key, &value); more;
          more = kv.ops->next(reader, &key, &value)) {
         hash += hash_record(key, value);
         kv.ops->release(reader, NULL, 0);

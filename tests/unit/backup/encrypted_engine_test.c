@@ -77,7 +77,7 @@ static bool has_secret(struct kv kv)
     struct bytes key, value;
     bool is_found = false;
 
-    for (bool more = kv.ops->seek(reader, BYTES_OF("A"), &key, &value); more;
+    for (bool more = kv.ops->seek_in(reader, BYTES_OF("A"), 0, &key, &value); more;
          more = kv.ops->next(reader, &key, &value))
         is_found |= memmem(key.at, key.len, SECRET, strlen(SECRET)) != NULL ||
                     memmem(value.at, value.len, SECRET, strlen(SECRET)) != NULL;

@@ -103,7 +103,7 @@ static bool nth_engine_key(struct store_fixture *r, uint32_t n, struct engine_ke
 {
     struct kv_reader *reader = r->kv.ops->reader_open(r->kv.engine);
     struct bytes key, value;
-    bool any = r->kv.ops->seek(reader, BYTES_OF("A"), &key, &value);
+    bool any = r->kv.ops->seek_in(reader, BYTES_OF("A"), 0, &key, &value);
 
     for (; any && n > 0; n--)
         any = r->kv.ops->next(reader, &key, &value);

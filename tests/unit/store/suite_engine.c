@@ -76,7 +76,7 @@ static void assert_reader_matches_state(const struct kv *kv, struct kv_reader *r
     for (uint32_t k = 0; k < KV_KEYS; k++)
         sorted[k] = k;
     qsort(sorted, KV_KEYS, sizeof sorted[0], kv_order);
-    bool any = kv->ops->seek(r, (struct bytes){(const uint8_t *)"", 1}, &key, &value);
+    bool any = kv->ops->seek_in(r, (struct bytes){(const uint8_t *)"", 1}, 0, &key, &value);
     for (uint32_t i = 0; i < KV_KEYS; i++) {
         const uint32_t k = sorted[i];
         struct bytes got;

@@ -502,7 +502,7 @@ void assert_engine_matches_model(struct suite_fixture *w)
         if (c->exists && c->len > STORE_PIECE_BYTES) pieces += value_piece_count(c->len);
         if (c->exists && c->expires_at_ms > 0) n_expiries++;
     }
-    bool any = kv.ops->seek(r, BYTES_OF("A"), &key, &value);
+    bool any = kv.ops->seek_in(r, BYTES_OF("A"), 0, &key, &value);
     /* An iteration may still return the records of a swept generation, but a lookup does not. */
     struct kv_reader *lookups = kv.ops->reader_open(kv.engine);
     for (; any; any = kv.ops->next(r, &key, &value))

@@ -182,7 +182,7 @@ static void readers_are_isolated_from_both_kinds_of_commit(void **state)
     struct kv_reader *large = kv.ops->reader_open(engine);
     assert_int_equal(run_write_job(put_small), 0);
 
-    assert_false(kv.ops->seek(empty, BYTES_OF(""), &key, &value));
+    assert_false(kv.ops->seek_in(empty, BYTES_OF(""), 0, &key, &value));
     expect_small(small);
     assert_false(has_record(small, "P"));
     expect_large(large);
@@ -293,9 +293,9 @@ static void expect_no_prefix(struct kv_reader *reader)
     struct bytes key, value;
 
     assert_false(has_record(reader, "Db1") || has_record(reader, "Db2"));
-    assert_true(kv.ops->seek(reader, BYTES_OF("D"), &key, &value));
+    assert_true(kv.ops->seek_in(reader, BYTES_OF("D"), 0, &key, &value));
     assert_true(bytes_equal(key, BYTES_OF("Da1")));
-    assert_true(kv.ops->seek(reader, BYTES_OF("Dc"), &key, &value));
+    assert_true(kv.ops->seek_in(reader, BYTES_OF("Dc"), 0, &key, &value));
     assert_true(bytes_equal(key, BYTES_OF("Dc1")));
     assert_false(kv.ops->next(reader, &key, &value));
 }
@@ -497,7 +497,7 @@ static void release_keeps_named_records_and_cursor(void **state)
 
     assert_int_equal(run_write_job(put_small), 0);
     struct kv_reader *reader = kv.ops->reader_open(engine);
-    assert_true(kv.ops->seek(reader, BYTES_OF("D"), &key, &first));
+    assert_true(kv.ops->seek_in(reader, BYTES_OF("D"), 0, &key, &first));
     assert_true(kv.ops->next(reader, &key, &second));
     assert_int_equal(run_write_job(put_large), 0);
     assert_true(bytes_equal(second, BYTES_OF("two")));

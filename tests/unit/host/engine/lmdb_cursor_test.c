@@ -99,7 +99,7 @@ static void assert_intact(uint32_t from, uint32_t to)
     struct bytes key, value;
     uint32_t n = 0;
 
-    for (bool more = kv.ops->seek(r, BYTES_OF("D"), &key, &value); more;
+    for (bool more = kv.ops->seek_in(r, BYTES_OF("D"), 0, &key, &value); more;
          more = kv.ops->next(r, &key, &value), n += 2)
         assert_record(n, key, value);
     assert_int_equal(n, N_KEYS);
@@ -107,7 +107,7 @@ static void assert_intact(uint32_t from, uint32_t to)
         const uint32_t next = n + n % 2;
         assert_int_equal(kv.ops->get(r, key_of(n, scratch), &value), n == next);
         if (n == next) assert_record(n, key_of(n, scratch), value);
-        assert_int_equal(kv.ops->seek(r, key_of(n, scratch), &key, &value), next < N_KEYS);
+        assert_int_equal(kv.ops->seek_in(r, key_of(n, scratch), 0, &key, &value), next < N_KEYS);
         if (next < N_KEYS) assert_record(next, key, value);
     }
     kv.ops->reader_close(engine, r);

@@ -117,7 +117,7 @@ static bool has_checksums(struct kv in, struct bytes from)
     struct kv_reader *reader = in.ops->reader_open(in.engine);
     struct bytes key, value;
 
-    assert_true(in.ops->seek(reader, from, &key, &value));
+    assert_true(in.ops->seek_in(reader, from, 0, &key, &value));
     const bool has = in.ops->last_check(reader) != KV_UNCHECKED;
     in.ops->reader_close(in.engine, reader);
     return has;

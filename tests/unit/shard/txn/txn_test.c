@@ -588,7 +588,7 @@ static void corrupt_item(const struct test_replica *replica, uint32_t part)
     struct data_key item;
     size_t len;
 
-    assert_true(kv.ops->seek(reader, BYTES_OF("D"), &key, &value));
+    assert_true(kv.ops->seek_in(reader, BYTES_OF("D"), 0, &key, &value));
     while (!data_key_decode(key, &item) || item.suffix.at[0] != SYSTEM_TXN ||
            load_u32le(item.suffix.at + item.suffix.len - 4) != part)
         assert_true(kv.ops->next(reader, &key, &value));

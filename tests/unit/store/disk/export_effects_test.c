@@ -328,7 +328,7 @@ static void corrupt_page_fails_effects_export(void **state)
 
     /* The list's pages follow its record. */
     struct kv_reader *reader = kv.ops->reader_open(kv.engine);
-    assert_true(kv.ops->seek(reader, BYTES_OF("D"), &key, &value));
+    assert_true(kv.ops->seek_in(reader, BYTES_OF("D"), 0, &key, &value));
     assert_true(kv.ops->next(reader, &key, &value));
     uint8_t *stored = kv_memory_raw_record(r->source.engine, key, &len);
     kv.ops->reader_close(kv.engine, reader);

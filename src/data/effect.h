@@ -169,9 +169,6 @@ struct effect {
     /* For DELETE: the command removed the collection's last elements, as opposed to deleting the
      * key explicitly. effect_encode() does not write this field to the log. */
     bool emptied;
-    /* For an edit of a JSON document: the command has further edits of that document.
-     * effect_encode() does not write this field to the log. */
-    bool has_more_edits;
     /* For PUT and DELETE: the effect comes from VSET or VDEL. Those MODE multi commands replace
      * only the concurrent versions that their context argument names. effect_encode() does not
      * write this field to the log. */

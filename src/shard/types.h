@@ -155,8 +155,8 @@ struct shard_counts {
     uint64_t hits, misses; /* Key lookups by read commands. */
     uint64_t expired;      /* Expired keys that this server removed as leader. */
     uint64_t evicted;      /* Keys that this server evicted as leader. */
-    /* Writes that had to wait for eviction, and writes that were refused with OOM. */
-    uint64_t evict_waits, evict_refusals;
+    /* Writes that had to wait for eviction. */
+    uint64_t evict_waits;
     /* Snapshots that this server began to send, sent again from the start because the
      * receiver had restarted, and installed. */
     uint64_t snapshots_sent, snapshots_restarted, snapshots_installed;

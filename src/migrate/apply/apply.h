@@ -40,10 +40,9 @@ enum apply_result {
 };
 
 /* Connects to sennit and changes nothing. `source` names the position, for example
- * "host:port", in at most APPLY_SOURCE_NAME_MAX bytes. For a master of a Redis Cluster, `slots`
- * has the bit (1 << slot % 8) of byte slot / 8 set for each of its hash slots, and only
- * keys in those slots are ever deleted. Otherwise `slots` is NULL. Returns NULL after
- * printing an error. */
+ * "host:port". For a master of a Redis Cluster, `slots` has the bit (1 << slot % 8) of
+ * byte slot / 8 set for each of its hash slots, and only keys in those slots are ever deleted.
+ * Otherwise `slots` is NULL. Returns NULL after printing an error. */
 struct applier *apply_open(const struct import_options *options, const char *source,
                            const uint8_t *slots);
 void apply_close(struct applier *a);

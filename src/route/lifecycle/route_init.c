@@ -6,7 +6,6 @@
 #include "route/request/authorize.h"
 #include "route/request/request_queue.h"
 #include "route/request/source_positions.h"
-#include "route/request/task.h"
 #include "route/route.h"
 
 void route_init(struct server *s, evaluate_meta_command_fn *evaluate_meta_command,

@@ -174,8 +174,6 @@ static bool finish_if_refusal_is_final(struct server *s, struct request *r,
 
     /* Memory may be short. A large request stays prepared, or it would be retried without pause. */
     if (throttled && r->decoded != NULL && !r->decoded->is_large) request_discard_decoded(r);
-    if (error == ERROR_OOM || error == ERROR_OOM_VALUE)
-        keyspace_stats_of_group(s, r->group)->shards.evict_refusals++;
     r->replica_read.is_stale = refusal == SHARD_BEHIND;
     limit_wait_at_site(s, r);
     if (refusal == SHARD_KEYS_LOCKED) wait_for_key_locks(s, r);

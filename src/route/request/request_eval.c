@@ -3,9 +3,7 @@
 #include "route/request/request_eval.h"
 
 #include "base/mutation.h"
-#include "meta/record.h"
 #include "route/request/authorize.h"
-#include "route/request/fetch_wait.h"
 #include "route/request/reply_flow.h"
 #include "route/request/request_queue.h"
 #include "route/request/request_wait.h"

@@ -4,10 +4,8 @@
 #include "route/request/request_txn.h"
 
 #include "base/text.h"
-#include "route/request/fetch_wait.h"
 #include "route/route.h"
 #include "shard/commit_clock.h"
-#include "shard/replica/backup_hold.h"
 #include "shard/txn/reservation.h"
 
 void txn_encode(struct buf *out, const struct txn *txn)

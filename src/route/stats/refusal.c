@@ -1,7 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Texts for status output that explain why a shard refuses writes and what the operator
  * can do. */
-#include "route/route.h"
 #include "route/stats/report.h"
 
 #define REFUSAL_OVER_LIMIT "the data size limit is reached, and no key can be evicted"

@@ -27,8 +27,6 @@
 #include "base/unwind.h"
 #include "shard/evict/access.h"
 #include "shard/quiet_entries.h"
-#include "shard/replica/corruption.h"
-#include "shard/replica/replica_budget.h"
 #include "shard/replica/shard_internal.h"
 #include "shard/reshard/hooks.h"
 #include "shard/term_history.h"

@@ -6,7 +6,6 @@
 #include "base/mutation.h"
 #include "shard/commit_clock.h"
 #include "shard/quiet_entries.h"
-#include "shard/replica/corruption.h"
 #include "shard/replica/feed_source.h"
 #include "shard/replica/relog.h"
 #include "shard/replica/repair.h"

@@ -13,7 +13,6 @@
 #include "shard/keyspace_error.h"
 #include "shard/mirror/mirror.h"
 #include "shard/replica/absent_keys.h"
-#include "shard/replica/corruption.h"
 #include "shard/replica/fetch.h"
 #include "shard/replica/replica_budget.h"
 #include "shard/replica/shard_internal.h"

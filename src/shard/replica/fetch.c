@@ -3,7 +3,6 @@
 #include "shard/replica/fetch.h"
 
 #include "base/minmax.h"
-#include "shard/replica/corruption.h"
 #include "shard/replica/shard_internal.h"
 
 enum {

@@ -3,7 +3,6 @@
  * follower's state is recent enough, either by a read round with the leader or by the
  * follower's lag. */
 #include "base/mutation.h"
-#include "shard/replica/corruption.h"
 #include "shard/replica/fetch.h"
 #include "shard/replica/relog.h"
 #include "shard/replica/shard_internal.h"

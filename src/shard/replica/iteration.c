@@ -6,7 +6,6 @@
 #include "shard/evict/evict.h"
 #include "shard/mirror/mirror.h"
 #include "shard/replica/absent_keys.h"
-#include "shard/replica/corruption.h"
 #include "shard/replica/fetch.h"
 #include "shard/replica/relog.h"
 #include "shard/replica/repair.h"

@@ -3,7 +3,6 @@
 #include "shard/replica/relog.h"
 
 #include "replication/paxos/paxos.h"
-#include "shard/replica/corruption.h"
 #include "shard/replica/repair.h"
 #include "shard/replica/shard_internal.h"
 

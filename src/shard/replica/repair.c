@@ -11,7 +11,6 @@
 #include "base/mutation.h"
 #include "meta/meta.h"
 #include "shard/evict/size.h"
-#include "shard/replica/corruption.h"
 #include "shard/replica/relog.h"
 #include "shard/replica/shard_internal.h"
 

@@ -4,7 +4,6 @@
 #include "shard/replica/replica_budget.h"
 #include "base/minmax.h"
 #include "base/mutation.h"
-#include "shard/replica/corruption.h"
 #include "shard/replica/shard_internal.h"
 
 enum {

@@ -2,19 +2,16 @@
 /* The life cycle of a shard replica: creation, recovery and event handling. iteration.c produces
  * the replica's output. */
 #include "base/mutation.h"
-#include "shard/commit_clock.h"
 #include "shard/evict/access.h"
 #include "shard/evict/evict.h"
 #include "shard/evict/limit.h"
 #include "shard/evict/score.h"
 #include "shard/replica/absent_keys.h"
-#include "shard/replica/corruption.h"
 #include "shard/replica/relog.h"
 #include "shard/replica/repair.h"
 #include "shard/replica/shard_internal.h"
 #include "shard/reshard/hooks.h"
 #include "shard/reshard/seal_exchange.h"
-#include "shard/term_history.h"
 
 /* ---- creation and recovery ---- */
 

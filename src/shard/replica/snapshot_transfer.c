@@ -18,7 +18,6 @@
 #include "base/file_error.h"
 #include "base/rtt.h"
 #include "shard/commit_clock.h"
-#include "shard/replica/corruption.h"
 #include "shard/replica/shard_internal.h"
 #include "shard/replica/snapshot.h"
 #include "shard/reshard/hooks.h"

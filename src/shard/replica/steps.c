@@ -6,7 +6,6 @@
 #include "base/mutation.h"
 #include "base/unwind.h"
 #include "data/caller.h"
-#include "shard/replica/corruption.h"
 #include "shard/replica/replica_budget.h"
 #include "shard/replica/shard_internal.h"
 #include "shard/reshard/hooks.h"

@@ -13,7 +13,6 @@
  * that entry is applied. It also stops at a large entry, which is applied in steps. */
 #include "base/mutation.h"
 #include "shard/evict/access.h"
-#include "shard/replica/corruption.h"
 #include "shard/replica/shard_internal.h"
 
 /* Maximum number of uncommitted entries that a follower makes visible to reads, both in

@@ -126,7 +126,6 @@ static void perform_edits(struct json_edits *edits, struct collection *c, uint8_
         struct effect e = planned_effect(edits, order[i].at);
 
         e.flags = flags;
-        e.has_more_edits = i + 1 < n;
         e.has_context = edits->context.at != NULL;
         e.context = edits->context;
         if (c != NULL)

@@ -97,8 +97,6 @@ static void hold_named_shards(struct server *s, struct backup *b, const struct b
 void backup_hold_command(struct server *s, struct client_ctx *c, const struct bytes *args,
                          uint32_t n_args)
 {
-    static const struct task_kind kind = {.size = sizeof(struct task), .step = backup_hold_step};
-
     backup_end(s, c);
     struct backup *b = backup_new(s, c);
     if (b == NULL) return;
@@ -106,7 +104,7 @@ void backup_hold_command(struct server *s, struct client_ctx *c, const struct by
     b->held_shards = mem_alloc_zeroed(s->mem, n_args * sizeof *b->held_shards);
     b->hold_deadline.ns = s->now.ns + server_timeout_ns(s, HOLD_MS, HOLD_ROUND_TRIPS);
     hold_named_shards(s, b, args, n_args);
-    task_start(s, task_new(s, c, &kind));
+    task_start(s, task_new_wait(s, c, backup_hold_step, NULL));
 }
 
 /* ---- FIX ---- */

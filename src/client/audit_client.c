@@ -4,7 +4,6 @@
 #include "client/client.h"
 #include "context/audit.h"
 
-#include "acl/user.h"
 #include "base/json.h"
 #include "context/redact.h"
 #include "data/keys/database.h"

@@ -4,6 +4,7 @@
 
 #include <limits.h>
 
+#include "base/hex.h"
 #include "http/http.h"
 
 static struct bytes span_bytes(struct http_span span, const uint8_t *input)
@@ -172,28 +173,16 @@ struct http_request http_reader_get_request(const struct http_reader *r, struct 
 
 /* ---- query strings ---- */
 
-static int hex_digit(uint8_t c)
-{
-    const int lower = c | 0x20;
-
-    if (c >= '0' && c <= '9') return c - '0';
-    return lower >= 'a' && lower <= 'f' ? lower - 'a' + 10 : -1;
-}
-
 /* Appends `text` with each %XX replaced by its byte. Any other % stays as it is. */
 static void percent_decode(struct bytes text, struct buf *out)
 {
     for (size_t i = 0; i < text.len; i++) {
-        const bool is_escape = text.at[i] == '%' && i + 2 < text.len;
-        const int high = is_escape ? hex_digit(text.at[i + 1]) : -1;
-        const int low = is_escape ? hex_digit(text.at[i + 2]) : -1;
+        struct cursor digits = {text.at + i + 1, text.at + text.len};
+        uint32_t byte;
+        const bool is_escape = text.at[i] == '%' && hex_read(&digits, 2, &byte);
 
-        if (high < 0 || low < 0) {
-            buf_put_u8(out, text.at[i]);
-            continue;
-        }
-        buf_put_u8(out, (uint8_t)(high * 16 + low));
-        i += 2;
+        buf_put_u8(out, is_escape ? (uint8_t)byte : text.at[i]);
+        if (is_escape) i += 2;
     }
 }
 

@@ -47,7 +47,8 @@ static const bool call_may_take_long[COMMAND_END] = {
 };
 /* clang-format on */
 
-struct instant calls_read_clock(const struct server *s)
+/* Returns the current time. Unlike s->now, the result advances within an event loop iteration. */
+static struct instant calls_read_clock(const struct server *s)
 {
     if (s->config.clock == NULL) return s->now;
     const struct instant t = s->config.clock(s->config.host_ctx);

@@ -123,9 +123,6 @@ struct command_stats {
 
 /* ---- calls.c ---- */
 
-/* Returns the current time. Unlike s->now, the result advances within an event loop iteration. */
-struct instant calls_read_clock(const struct server *s);
-
 /* Starts timing a client's command if the command may run long. Call this before
  * executing the command. */
 void calls_start_timer(struct server *s, const struct command *command, uint32_t n_args);

@@ -281,7 +281,8 @@ static int run_sweep_job(struct kv_job *kv, struct kv_txn *txn)
     return rc;
 }
 
-void store_notify_garbage(struct store *s)
+/* Makes all stores search again for obsolete data to delete (store_sweep_job()). */
+static void store_notify_garbage(struct store *s)
 {
     struct store_shared *shared = (s->owner != NULL ? s->owner : s)->config.shared;
 

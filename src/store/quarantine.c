@@ -204,7 +204,8 @@ static bool is_essential_system_item(uint64_t position)
     return false;
 }
 
-void quarantine_add(struct store *s, const struct data_key *item)
+/* Puts an item into quarantine, as quarantine_add_failed_read() does, but counts no failed read. */
+static void quarantine_add(struct store *s, const struct data_key *item)
 {
     uint8_t key[PAGE_KEY_BYTES];
     const struct data_key at = is_page(item) ? first_page_key(item->suffix.at, key) : *item;

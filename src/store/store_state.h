@@ -585,8 +585,6 @@ bool store_defers_page_sweep(struct store *s, struct bytes deleted_key);
 void store_init_deferral(struct store *s);
 /* Like store_fetch_key(), for an item that is not in memory. */
 uint64_t store_fetch_record(struct store *s, const struct data_key *item);
-/* Makes all stores search again for obsolete data to delete (store_sweep_job()). */
-void store_notify_garbage(struct store *s);
 
 /* Returns the key's newest committed version in memory, or NULL. */
 static inline struct node *store_indexed_node(const struct store *s, uint64_t position,

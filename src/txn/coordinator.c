@@ -10,7 +10,6 @@
 #include "shard/keyspace_error.h"
 #include "shard/replica/backup_hold.h"
 #include "txn/attempt.h"
-#include "txn/move.h"
 
 enum { BACKOFF_MIN_MS = 1, BACKOFF_DOUBLINGS_MAX = 6, LEADER_CHANGES_MAX = 8 };
 

@@ -21,7 +21,6 @@
 #include "base/minmax.h"
 #include "base/mutation.h"
 #include "replication/raft/raft.h"
-#include "route/route.h"
 #include "shard/txn/reservation.h"
 #include "txn/coordinator.h"
 

@@ -12,7 +12,6 @@
 #include "data/usage/usage.h"
 #include "route/request/authorize.h"
 #include "route/request/request.h"
-#include "route/route.h"
 #include "txn/compute.h"
 #include "txn/move.h"
 #include "txn/pop.h"

@@ -65,16 +65,13 @@ static bool reply_with_meta_result(struct server *s, struct task *t)
 static void forward_to_meta_leader(struct server *s, struct client_ctx *c, const struct bytes *args,
                                    uint32_t n_args)
 {
-    static const struct task_kind kind = {.size = sizeof(struct task),
-                                          .step = reply_with_meta_result};
-
     if (s->meta.cluster.feature_level < META_FEATURE_REGISTRATION) {
         client_reply_error(s, c,
                            "ERR backups and standbys can register only from feature level 5; "
                            "upgrade all servers");
         return;
     }
-    struct task *t = task_new(s, c, &kind);
+    struct task *t = task_new_wait(s, c, reply_with_meta_result, NULL);
     task_submit_request(s, t, request_new_for_meta_leader(s, c->resp, args, n_args));
     task_start(s, t);
 }

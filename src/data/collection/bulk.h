@@ -46,9 +46,6 @@ static inline struct result_set result_set_new(const struct command_call *call)
 {
     return (struct result_set){.call = call, .encoded = eval_scratch_buf(call)};
 }
-/* Appends an element's tree key and the length of its value. The caller must then append
- * the value to g->encoded. Returns false, and appends nothing, if g->error is set. */
-bool result_set_begin_element(struct result_set *g, struct bytes key, uint64_t value_len);
 /* Appends an element. Returns false if g->error is set. */
 bool result_set_add(struct result_set *g, struct bytes key, struct bytes value);
 /* Appends an element unless its tree key is already present. `index` is a hash table

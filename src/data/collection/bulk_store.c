@@ -66,7 +66,9 @@ static enum error_code check_result_growth(const struct result_set *g, uint64_t 
     return writes ? ERROR_WRITE_MEMORY : ERROR_REPLY_MEMORY;
 }
 
-bool result_set_begin_element(struct result_set *g, struct bytes key, uint64_t value_len)
+/* Appends an element's tree key and the length of its value. The caller must then append
+ * the value to g->encoded. Returns false, and appends nothing, if g->error is set. */
+static bool result_set_begin_element(struct result_set *g, struct bytes key, uint64_t value_len)
 {
     const uint64_t bytes = g->encoded.len + key.len + value_len + 2 * VARINT_MAX;
 

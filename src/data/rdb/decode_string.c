@@ -180,7 +180,9 @@ bool rdb_read_raw_string(struct rdb_decoder *r, struct rdb_raw_string *out)
            rdb_check_size(r, "a string", out->len, VALUE_MAX, ERROR_DUMP_DATA);
 }
 
-bool rdb_decompress(struct rdb_decoder *r, struct lzf_decoder *z, size_t step, struct buf *out)
+/* Works like lzf_decompress(), and records a failure. */
+static bool rdb_decompress(struct rdb_decoder *r, struct lzf_decoder *z, size_t step,
+                           struct buf *out)
 {
     return lzf_decompress(z, step, out) ||
            rdb_fail_corrupt(r, "a compressed string does not expand to its stated length");

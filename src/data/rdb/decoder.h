@@ -97,9 +97,6 @@ struct rdb_raw_string {
 };
 /* Reads the next string without decompressing it. */
 MUST_USE bool rdb_read_raw_string(struct rdb_decoder *r, struct rdb_raw_string *out);
-/* Works like lzf_decompress(), and records a failure. */
-MUST_USE bool rdb_decompress(struct rdb_decoder *r, struct lzf_decoder *z, size_t step,
-                             struct buf *out);
 /* Sets *out to the contents of `text`. A compressed or integer-encoded string is decoded
  * into `scratch`. */
 MUST_USE bool rdb_decode_raw_string(struct rdb_decoder *r, const struct rdb_raw_string *text,

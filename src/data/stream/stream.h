@@ -142,9 +142,6 @@ bool stream_group_has_passed(const struct stream *s, const struct stream_group *
                              struct stream_id id, const struct tree_element *entry);
 /* Emits the effect that stores s->group. */
 void stream_put_group(struct stream *s);
-/* Returns the key in the stream's tree of the current consumer group's pending entry
- * `id`. */
-struct stream_key stream_pending_key(const struct stream *s, struct stream_id id);
 /* Returns the key in the stream's tree under which a pending entry is indexed by its
  * consumer. */
 struct stream_key stream_consumer_pending_key(const struct stream *s, struct bytes consumer,

@@ -4,7 +4,9 @@
 #include "base/mutation.h"
 #include "data/stream/stream.h"
 
-struct stream_key stream_pending_key(const struct stream *s, struct stream_id id)
+/* Returns the key in the stream's tree of the current consumer group's pending entry
+ * `id`. */
+static struct stream_key stream_pending_key(const struct stream *s, struct stream_id id)
 {
     return (struct stream_key){.part = PART_PENDING, .group = s->group_name, .id = id};
 }

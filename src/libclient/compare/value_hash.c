@@ -6,6 +6,8 @@
 #include <stdlib.h>
 
 #include "base/hash.h"
+#include "base/hex.h"
+#include "base/utf8.h"
 
 static uint64_t hash_integer(uint64_t value, uint64_t seed)
 {
@@ -26,29 +28,18 @@ static bool is_one_of(uint8_t c, const char *set)
     return c != 0 && strchr(set, c) != NULL;
 }
 
-static uint32_t read_hex4(struct cursor *in)
-{
-    char digits[5] = {0};
-
-    for (int i = 0; i < 4 && in->at < in->end; i++)
-        digits[i] = (char)*in->at++;
-    return (uint32_t)strtoul(digits, NULL, 16) & 0xffff;
-}
-
 /* Reads what follows "\u", and appends that character in UTF-8. */
 static void read_unicode_escape(struct cursor *in, struct buf *out)
 {
-    static const uint8_t first_bits[] = {0, 0xc0, 0xe0, 0xf0};
-    uint32_t c = read_hex4(in);
+    uint32_t c = 0, low = 0;
+    uint8_t bytes[4];
 
+    if (!hex_read(in, 4, &c)) return;
     if (c >> 10 == 0x36 && cursor_remaining(in) >= 6 && memcmp(in->at, "\\u", 2) == 0) {
         in->at += 2;
-        c = 0x10000 + ((c & 0x3ff) << 10) + (read_hex4(in) & 0x3ff);
+        if (hex_read(in, 4, &low)) c = 0x10000 + ((c & 0x3ff) << 10) + (low & 0x3ff);
     }
-    int n_more = (c >= 0x80) + (c >= 0x800) + (c >= 0x10000);
-    buf_put_u8(out, (uint8_t)(first_bits[n_more] | c >> 6 * n_more));
-    while (n_more-- > 0)
-        buf_put_u8(out, (uint8_t)(0x80 | (c >> 6 * n_more & 0x3f)));
+    buf_put(out, bytes, utf8_encode(bytes, c));
 }
 
 /* Reads what follows an opening quote. */

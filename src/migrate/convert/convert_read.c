@@ -7,7 +7,6 @@
 #include <ctype.h>
 #include <errno.h>
 #include <glob.h>
-#include <stdio.h>
 #include <stdlib.h>
 
 #include "host/config/text_file.h"

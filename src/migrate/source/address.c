@@ -2,33 +2,21 @@
 /* Implements the parser of source addresses. See address.h. */
 #include "migrate/source/address.h"
 
-#include <ctype.h>
 #include <stdio.h>
 
+#include "base/hex.h"
 #include "base/text.h"
 #include "libclient/reply_text.h"
-
-static int hex_digit_value(uint8_t digit)
-{
-    return isdigit(digit) ? digit - '0' : tolower(digit) - 'a' + 10;
-}
 
 /* Decodes `text` into at most `size` bytes. Refuses a zero byte, which would shorten the text in
  * the AUTH command. */
 static bool percent_decode(struct bytes text, uint8_t *out, size_t size, size_t *len)
 {
     *len = 0;
-    for (size_t i = 0; i < text.len; i++) {
-        uint8_t byte = text.at[i];
-        if (byte == '%') {
-            if (text.len - i < 3 || !isxdigit(text.at[i + 1]) || !isxdigit(text.at[i + 2]))
-                return false;
-            byte = (uint8_t)(hex_digit_value(text.at[i + 1]) * 16 +
-                             hex_digit_value(text.at[i + 2]));
-            i += 2;
-        }
-        if (byte == 0 || *len == size) return false;
-        out[(*len)++] = byte;
+    for (struct cursor in = cursor_of(text); in.at < in.end;) {
+        uint32_t byte = *in.at++;
+        if ((byte == '%' && !hex_read(&in, 2, &byte)) || byte == 0 || *len == size) return false;
+        out[(*len)++] = (uint8_t)byte;
     }
     return true;
 }

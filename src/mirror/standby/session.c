@@ -309,7 +309,8 @@ static bool may_have_passed_drop(const struct session *s)
            s->standby->n_foreign_key_restarts < FOREIGN_KEY_RESTARTS_MAX;
 }
 
-int standby_follow(struct standby *p, struct session *s)
+/* Runs sessions until all keyspaces have stopped. `s` is open, and is closed afterwards. */
+static int standby_follow(struct standby *p, struct session *s)
 {
     enum mirror_result result = p->has_started ? MIRROR_OK : MIRROR_RETRY;
 

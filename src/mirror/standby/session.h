@@ -122,8 +122,6 @@ static inline bool standby_follows_all(const struct standby *p)
 
 /* Implements mirror_run() at feature level 5. May take over the open link to the source. */
 int standby_run(const struct mirror_options *options, struct cluster_link *source_link);
-/* Runs sessions until all keyspaces have stopped. `s` is open, and is closed afterwards. */
-int standby_follow(struct standby *p, struct session *s);
 /* Ends the session if the job of mirror-from should try its stopped keyspaces again. */
 enum mirror_result session_retry_stopped_keyspaces(struct session *s);
 /* Returns whether the keyspace has stopped. */

@@ -283,7 +283,9 @@ static void on_try_result(struct server *s, struct request *r, const struct forw
     b->has_reply = true;
 }
 
-struct client_ctx *blocked_client_of_request(const struct request *r)
+/* Returns the client whose blocking command the FORWARD_BLOCK request `r` carries, or NULL
+ * if `r` only renews a lease. */
+static struct client_ctx *blocked_client_of_request(const struct request *r)
 {
     const struct blocked_command *b = r->ctx;
 

@@ -68,10 +68,6 @@ void blocked_recheck_permissions(struct server *s, struct client_ctx *c);
  * `ticket` is the id under which the leader has queued the command. */
 void blocked_on_element_available(struct server *s, uint64_t ticket);
 
-/* Returns the client whose blocking command the FORWARD_BLOCK request `r` carries, or NULL
- * if `r` only renews a lease. */
-struct client_ctx *blocked_client_of_request(const struct request *r);
-
 /* Initializes the state for blocking commands and registers the handler for
  * MESSAGE_WAITER. */
 void blocked_init(struct server *s);

@@ -29,7 +29,8 @@ static bool is_on_one_lan(const struct server *s)
            IS_MUTANT(s->config.mutant, forwards_far);
 }
 
-bool nearby_is_closer(const struct server *s, struct server_id a, struct server_id b)
+/* Returns whether server `a`, which may be this server, is closer than server `b`. */
+static bool nearby_is_closer(const struct server *s, struct server_id a, struct server_id b)
 {
     const struct server_id self = s->identity.server;
 

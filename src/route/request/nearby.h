@@ -27,8 +27,6 @@
 
 /* ---- at the client's server ---- */
 
-/* Returns whether server `a`, which may be this server, is closer than server `b`. */
-bool nearby_is_closer(const struct server *s, struct server_id a, struct server_id b);
 /* Returns the index of the voter to try first while no replica of `shard` has replied. */
 uint32_t nearby_first_voter_to_try(const struct server *s, const struct meta_shard *shard);
 /* Changes `path` from the usual target to a closer replica if there is one, and sets

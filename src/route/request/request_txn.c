@@ -16,7 +16,9 @@ void txn_encode(struct buf *out, const struct txn *txn)
     buf_put(out, txn->groups.at, txn->groups.len);
 }
 
-bool txn_decode(struct bytes in, struct txn *out)
+/* Decodes the output of txn_encode(). The result points into `in`. Returns false if `in` is
+ * malformed. */
+static bool txn_decode(struct bytes in, struct txn *out)
 {
     struct cursor at = cursor_of(in);
 

@@ -52,9 +52,6 @@ struct prepare_header { /* The header of a PREPARE, as described above. */
 void prepare_header_encode(struct buf *out, const struct prepare_header *h);
 /* Appends the transaction's id and the ids of its participating Raft groups to `out`. */
 void txn_encode(struct buf *out, const struct txn *txn);
-/* Decodes the output of txn_encode(). The result points into `in`. Returns false if `in` is
- * malformed. */
-MUST_USE bool txn_decode(struct bytes in, struct txn *out);
 
 /* Decodes a prepare time or a commit time. Returns false if `in` is malformed. */
 MUST_USE bool txn_time_decode(struct bytes in, int64_t *out_ms);

@@ -14,7 +14,6 @@
 #include "route/route.h"
 #include "shard/evict/limit.h"
 #include "shard/mirror/mirror_apply.h"
-#include "shard/replica/corruption.h"
 #include "shard/replica/repair.h"
 
 enum {

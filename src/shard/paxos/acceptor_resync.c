@@ -12,7 +12,6 @@
 #include "base/mutation.h"
 #include "meta/reshard.h"
 #include "shard/paxos/acceptor.h"
-#include "shard/replica/replica_budget.h"
 #include "shard/rtt.h"
 
 enum { CONNECT_WAIT_MS = 3000, RESEND_ROUND_TRIPS = 4, POLL_MS = 20, PAUSE_POLL_MS = 200 };

@@ -5,7 +5,6 @@
 
 #include "base/mutation.h"
 #include "shard/paxos/acceptor.h"
-#include "shard/replica/replica_budget.h"
 #include "store/corruption.h"
 
 enum {

@@ -283,7 +283,8 @@ static void on_checkpoint_complete(struct shard *s)
     transfer_on_checkpoint_ready(s);
 }
 
-void checkpoint_on_job_done(struct shard *s, int error)
+/* Handles the end of a checkpoint job. */
+static void checkpoint_on_job_done(struct shard *s, int error)
 {
     if (error == 0) {
         /* A large checkpoint is written by several jobs, and more of them are needed. */

@@ -129,7 +129,9 @@ static void end_deferral(struct shard *s, struct kv_deferral outer)
     s->eval.has_deferred_read |= store_end_deferral(s->store, outer);
 }
 
-enum shard_refusal evaluation_failed_read_refusal(struct shard *s, const struct shard_request *q)
+/* Returns the refusal for a request that was abandoned, or whose read has failed. */
+static enum shard_refusal evaluation_failed_read_refusal(struct shard *s,
+                                                         const struct shard_request *q)
 {
     if (s->eval.is_too_large) return SHARD_BUSY;
     return s->eval.has_deferred_read ? fetch_refuse_request(s, q) : SHARD_CORRUPT;

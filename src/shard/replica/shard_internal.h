@@ -70,8 +70,6 @@ void checkpoint_on_idle(struct shard *s);
 /* Starts the shard's next storage job if one is due: writing a checkpoint, hashing a
  * checkpoint (digest), or deleting obsolete data from the storage engine. */
 void checkpoint_on_iteration(struct shard *s, const struct wal *wal, struct shard_out *out);
-/* Handles the end of a checkpoint job. */
-void checkpoint_on_job_done(struct shard *s, int error);
 /* Returns the index up to which the log may be truncated. */
 struct log_index shard_log_truncation_limit(const struct shard *s);
 
@@ -232,8 +230,6 @@ static inline bool corruption_was_encountered(const struct shard *s)
 enum shard_refusal admission_check_replica(const struct shard *s);
 /* Returns why a replica that serves requests cannot log the writes of `q` now, or SHARD_ACCEPTED. */
 enum shard_refusal admission_check_write(const struct shard *s, const struct shard_request *q);
-/* Returns the refusal for a request that was abandoned, or whose read has failed. */
-enum shard_refusal evaluation_failed_read_refusal(struct shard *s, const struct shard_request *q);
 /* Returns whether the command is SET, or a command without CF_FAST that moves one list element. */
 bool evaluation_is_point_write(const struct command *c);
 /* Undoes a request whose evaluation is suspended and will not be resumed. `out` has its replies. */

@@ -124,7 +124,9 @@ void txn_record_load(struct txn_record_reader *r, size_t len)
     }
 }
 
-size_t txn_record_skip(struct txn_record_reader *r, size_t len)
+/* Advances past the next `len` bytes and returns their offset. The WAL and the storage
+ * engine have checksums, so a malformed record is a bug and aborts. */
+static size_t txn_record_skip(struct txn_record_reader *r, size_t len)
 {
     txn_record_load(r, r->at + len);
     if (r->is_corrupt) return 0;
@@ -133,7 +135,8 @@ size_t txn_record_skip(struct txn_record_reader *r, size_t len)
     return r->at - len;
 }
 
-uint32_t txn_record_read_number(struct txn_record_reader *r, size_t len)
+/* Reads a u8 or a u32, as selected by `len` in bytes. */
+static uint32_t txn_record_read_number(struct txn_record_reader *r, size_t len)
 {
     const size_t at = txn_record_skip(r, len);
 

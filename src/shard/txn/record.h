@@ -42,11 +42,6 @@ bool txn_record_find_item(struct shard *s, struct txn_record_key key, uint32_t p
                           struct item *item);
 /* Loads the record's items until `bytes` has at least `len` bytes or the record ends. */
 void txn_record_load(struct txn_record_reader *r, size_t len);
-/* Advances past the next `len` bytes and returns their offset. The WAL and the storage
- * engine have checksums, so a malformed record is a bug and aborts. */
-size_t txn_record_skip(struct txn_record_reader *r, size_t len);
-/* Reads a u8 or a u32, as selected by `len` in bytes. */
-uint32_t txn_record_read_number(struct txn_record_reader *r, size_t len);
 /* Opens a record, and reads it up to the end of the claims. `first_part` is the value of item 0, or
  * empty if the caller does not have it. The caller must check r->is_corrupt, and free r->bytes. */
 struct txn_record_head txn_record_open(struct txn_record_reader *r, struct shard *s,

@@ -14,7 +14,6 @@
 #include "shard/txn/hooks.h"
 #include "shard/txn/mirror_portable.h"
 #include "shard/txn/record.h"
-#include "shard/txn/reservation.h"
 
 enum { META_FEATURE_NUMBERED_RECORDS = 5 };
 

@@ -154,7 +154,8 @@ struct arena_block_ref *arena_ref_block(struct arena *a, struct block *block, ui
     return ref;
 }
 
-void arena_unref_block(struct arena *a, struct arena_block_ref *ref)
+/* Drops a block reference that arena_ref_block() returned, and frees `ref`. */
+static void arena_unref_block(struct arena *a, struct arena_block_ref *ref)
 {
     unlink_block_ref(a, ref);
     block_unref(ref->block);

@@ -64,8 +64,6 @@ void *arena_alloc(struct arena *a, size_t size, uint64_t number);
  * `number` is ARENA_RELEASE_MANUALLY, the reference stays until it is released explicitly. */
 struct arena_block_ref *arena_ref_block(struct arena *a, struct block *block, uint64_t number);
 #define ARENA_RELEASE_MANUALLY UINT64_MAX
-/* Drops a block reference that arena_ref_block() returned, and frees `ref`. */
-void arena_unref_block(struct arena *a, struct arena_block_ref *ref);
 /* Closes the newest chunk, so that the next allocation starts a new chunk. */
 void arena_seal_chunk(struct arena *a);
 /* Returns the allocated bytes of the oldest chunk, or empty bytes if there is no

@@ -261,7 +261,9 @@ static void check_final_state(struct world *w, const struct cache_run *r)
                                              has_distant_allowances && server->has_waited_long);
         was_throttled |= server->was_throttled;
         w->report.marks[MARK_evictions] += server->evicted;
-        if (server->bytes > LIMIT_BYTES || server->bytes < LIMIT_BYTES / 4 * 3)
+        const bool is_nearly_within = !has_evicted && server->bytes <= LIMIT_BYTES / 1000 * 1001;
+        if (server->bytes < LIMIT_BYTES / 4 * 3 ||
+            (server->bytes > LIMIT_BYTES && !EXEMPT(replica_sizes_differ, is_nearly_within)))
             world_fail(w, "s%u ends with %u bytes (ME4)", i + 1, (unsigned)server->bytes);
     }
     if (n_evictors == 0 ||

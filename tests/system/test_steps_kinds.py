@@ -111,6 +111,19 @@ def test_costly_writes_that_share_an_entry_take_many_iterations(make_cluster):
         assert c("SCARD", "m:set") == n * 1500
 
 
+def test_the_parts_of_a_transaction_wait_for_the_budget_of_costly_requests(make_cluster):
+    server, = made = make_cluster(1)
+    assert server.ask("KEYSPACE", "CREATE", "s", "MODE", "raft", "SHARDS", 4) == "OK"
+    made.wait_ready()
+    with server.conn(timeout=120) as c:
+        for n in 2000, 4000, 7000, 10_000, 15_000:
+            keys = [f"s:{n}:{i}" for i in range(n)]
+            assert c("MSET", *pairs(keys, n)) == "OK"
+            assert c.transaction(*(["INCR", key] for key in keys)) == [n + 1] * n
+            assert c("DEL", *keys) == n
+        assert c("DBSIZE") == 0
+
+
 def test_short_reads_overtake_a_large_request_and_see_none_of_its_changes(make_cluster):
     server = make_cluster(1)[0]
     assert server.ask("MSET", "other", 1, "first", 0) == "OK"

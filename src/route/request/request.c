@@ -783,8 +783,9 @@ static bool fail_if_term_ended(struct server *s, struct group_state *gs, struct 
     struct term term;
 
     if (r->required_term.v == 0 || refusal == SHARD_KEYS_LOCKED) return false;
-    if ((refusal == SHARD_ACCEPTED || refusal == SHARD_FETCHING ||
-         (refusal == SHARD_BUSY && shard_delays_large_requests(gs->shard))) &&
+    const bool awaits_budget = refusal == SHARD_BUSY && (s->replica_budget.delays_requests ||
+                                                         shard_delays_large_requests(gs->shard));
+    if ((refusal == SHARD_ACCEPTED || refusal == SHARD_FETCHING || awaits_budget) &&
         request_get_leader_term(s, r->group, &term) && term.v == r->required_term.v)
         return false;
     if (r->origin == FROM_PEER)

@@ -46,35 +46,19 @@ static void write_rollback_file(struct recover_host *host, const struct server_a
 }
 
 /* Performs one action of the server core synchronously. Blocking on the disk is harmless,
- * because `sennit recover` serves no clients. */
+ * because `sennit recover` serves no clients. It opens no connections, so network actions are
+ * ignored. print_action_message() has already printed log and exit messages, before a call into the
+ * server core could invalidate their text. */
 static void perform_recover_action(struct recover_host *host, const struct server_action *a)
 {
-    uint64_t n_read = 0;
-
-    switch (a->kind) {
-    case SERVER_WAL: {
+    if (a->kind == SERVER_WAL) {
+        uint64_t n_read = 0;
         const int error = wal_dir_perform_op(&host->wal, &a->wal_op, &n_read);
         server_on_wal_done(host->server, a->wal_op.id, error, n_read);
-        return;
-    }
-    case SERVER_JOB:
+    } else if (a->kind == SERVER_JOB) {
         server_on_job_done(host->server, a->job, kv_rocksdb_run_job(host->engine, a->job));
-        return;
-    case SERVER_ROLLBACK: write_rollback_file(host, a); return;
-    /* print_action_message() has already printed log and exit messages, before a call into the
-     * server core could invalidate their text. */
-    case SERVER_LOG:
-    case SERVER_EXIT:
-    case SERVER_READY:
-    case SERVER_BUSY_NOTICE:
-    case SERVER_KEEPALIVE:
-    case SERVER_SEND:
-    case SERVER_CLOSE:
-    case SERVER_PAUSE:
-    case SERVER_RESUME:
-    case SERVER_FETCH:
-    /* `sennit recover` opens no connections, so network actions are ignored. */
-    case SERVER_CONNECT: return;
+    } else if (a->kind == SERVER_ROLLBACK) {
+        write_rollback_file(host, a);
     }
 }
 

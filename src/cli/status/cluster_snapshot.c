@@ -15,53 +15,35 @@ enum { INFO_TIMEOUT_MS = 1000, ALL_SERVERS_TIMEOUT_MS = 2000 };
 
 /* ---- reading fields of replies ---- */
 
-/* Returns the value in the "field:value" line of an INFO-style text, or an empty text if
- * there is no such line. */
-static struct bytes info_field_text(struct bytes text, const char *field)
+/* Returns the number in the "field:value" line of an INFO-style reply, or -1 if there is none. */
+static int64_t info_field_number(const struct owned_reply *info, const char *field)
 {
-    while (text.len > 0) {
-        struct bytes line = pop_item(&text, '\n');
-        if (bytes_equal(pop_item(&line, ':'), bytes_of_str(field))) return pop_item(&line, '\r');
-    }
-    return BYTES_OF("");
-}
+    int64_t v;
 
-struct bytes server_info_text(const struct snapshot_server *s, const char *field)
-{
-    return info_field_text(value_text(s->info.reply), field);
+    for (struct bytes text = value_text(info->reply); text.len > 0;) {
+        struct bytes line = pop_item(&text, '\n');
+        if (bytes_equal_str(pop_item(&line, ':'), field))
+            return parse_i64(pop_item(&line, '\r'), &v) ? v : -1;
+    }
+    return -1;
 }
 
 int64_t server_info_number(const struct snapshot_server *s, const char *field)
 {
-    int64_t v;
-
-    return parse_i64(server_info_text(s, field), &v) ? v : -1;
-}
-
-int64_t cluster_snapshot_feature_level(const struct cluster_snapshot *snap)
-{
-    const struct bytes info = value_text(snap->cluster_info.reply);
-    int64_t v;
-
-    return parse_i64(info_field_text(info, "cluster_feature_level"), &v) ? max_i64(v, 0) : 0;
+    return info_field_number(&s->info, field);
 }
 
 /* ---- querying the connected server ---- */
 
-static bool fetch_reply(struct cluster_link *link, int n, const char *const *args,
-                        struct owned_reply *out)
+/* Sends the command `container` `sub`, with `argument` unless that is NULL. */
+static bool fetch_reply(struct cluster_link *link, const char *container, const char *sub,
+                        const char *argument, struct owned_reply *out)
 {
-    if (link_call_checked(link, n, args) == NULL) return false;
+    const char *const args[] = {container, sub, argument};
+
+    if (link_call_checked(link, argument == NULL ? 2 : 3, args) == NULL) return false;
     resp_client_take_reply(&link->client, out);
     return true;
-}
-
-static bool fetch_subcommand_reply(struct cluster_link *link, const char *container,
-                                   const char *sub, struct owned_reply *out)
-{
-    const char *const args[] = {container, sub};
-
-    return fetch_reply(link, 2, args, out);
 }
 
 static uint32_t reply_row_count(const struct owned_reply *k)
@@ -80,8 +62,7 @@ static bool fetch_keyspace_infos(struct cluster_snapshot *snap, struct cluster_l
         char text[CONFIG_NAME_MAX + 1];
 
         snprintf(text, sizeof text, "%.*s", BYTES_ARGS(name));
-        const char *const args[] = {"KEYSPACE", "INFO", text};
-        if (fetch_reply(link, 3, args, &snap->keyspace_infos[snap->n_keyspaces]))
+        if (fetch_reply(link, "KEYSPACE", "INFO", text, &snap->keyspace_infos[snap->n_keyspaces]))
             snap->n_keyspaces++;
         /* NOKEYSPACE is harmless: the keyspace was dropped after KEYSPACE LIST. */
         else if (!link->is_open || strstr(link->error, "NOKEYSPACE") == NULL)
@@ -298,30 +279,31 @@ static void fetch_multi_backlogs(struct cluster_snapshot *snap, const struct clu
  * from an old server is not a failure; snap->health then stays empty. */
 static bool fetch_health(struct cluster_snapshot *snap, struct cluster_link *link)
 {
-    if (fetch_subcommand_reply(link, "KEYSPACE", "HEALTH", &snap->health)) return true;
+    if (fetch_reply(link, "KEYSPACE", "HEALTH", NULL, &snap->health)) return true;
     return link->is_open && strstr(link->error, "subcommand") != NULL;
 }
 
 bool cluster_snapshot_fetch(struct cluster_snapshot *snap, struct cluster_link *link)
 {
     *snap = (struct cluster_snapshot){.taken_at_ms = clock_ms()};
-    if (!fetch_subcommand_reply(link, "CLUSTER", "NODES", &snap->nodes) ||
-        !fetch_subcommand_reply(link, "CLUSTER", "INFO", &snap->cluster_info) ||
-        !fetch_subcommand_reply(link, "SERVER", "LIST", &snap->server_list) ||
-        !fetch_subcommand_reply(link, "SHARD", "LIST", &snap->shards) ||
-        !fetch_health(snap, link) ||
-        !fetch_subcommand_reply(link, "KEYSPACE", "LIST", &snap->keyspace_list) ||
+    if (!fetch_reply(link, "CLUSTER", "NODES", NULL, &snap->nodes) ||
+        !fetch_reply(link, "CLUSTER", "INFO", NULL, &snap->cluster_info) ||
+        !fetch_reply(link, "SERVER", "LIST", NULL, &snap->server_list) ||
+        !fetch_reply(link, "SHARD", "LIST", NULL, &snap->shards) || !fetch_health(snap, link) ||
+        !fetch_reply(link, "KEYSPACE", "LIST", NULL, &snap->keyspace_list) ||
         !fetch_keyspace_infos(snap, link)) {
         cluster_snapshot_free(snap);
         return false;
     }
+    snap->feature_level = max_i64(info_field_number(&snap->cluster_info, "cluster_feature_level"),
+                                  0);
     link_add_servers(link, value_text(snap->nodes.reply));
     fetch_server_infos(snap, link);
     /* Without a job, the user needs no permission for BACKUP LIST. */
     bool has_jobs = false;
     for (uint32_t i = 0; i < snap->n_servers; i++)
         has_jobs |= server_info_number(&snap->servers[i], "registered_jobs") > 0;
-    if (has_jobs && link->is_open) fetch_subcommand_reply(link, "BACKUP", "LIST", &snap->backups);
+    if (has_jobs && link->is_open) fetch_reply(link, "BACKUP", "LIST", NULL, &snap->backups);
     count_leaders_and_connected(snap);
     diagnose(snap, has_jobs);
     fetch_multi_backlogs(snap, link);

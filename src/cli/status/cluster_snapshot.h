@@ -47,6 +47,7 @@ struct cluster_snapshot {
     struct snapshot_server *servers;
     uint32_t n_servers, n_connected, n_keyspaces, n_shards;
     uint64_t taken_at_ms, took_ms;
+    int64_t feature_level; /* 0 if the server did not report a level. */
 };
 
 /* Queries the cluster and fills *snap. Returns false, with the reason in link->error, if
@@ -64,9 +65,5 @@ const struct resp_value *cluster_snapshot_health_row(const struct cluster_snapsh
 /* Returns the server called `name`, or NULL if there is none. */
 struct snapshot_server *cluster_snapshot_find_server(const struct cluster_snapshot *snap,
                                                      struct bytes name);
-/* Returns the cluster's feature level, or 0 if the server did not report a level. */
-int64_t cluster_snapshot_feature_level(const struct cluster_snapshot *snap);
 /* Returns a numeric field of the server's INFO reply, or -1 if the field is missing. */
 int64_t server_info_number(const struct snapshot_server *s, const char *field);
-/* Returns a field of the server's INFO reply, or an empty text if the field is missing. */
-struct bytes server_info_text(const struct snapshot_server *s, const char *field);

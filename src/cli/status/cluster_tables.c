@@ -14,9 +14,7 @@ static const char *format_command_rate(const struct cluster_snapshot *snap,
                                        const struct cluster_snapshot *before,
                                        const struct snapshot_server *s, char text[UNIT_TEXT_MAX])
 {
-    const struct snapshot_server *earlier = before == NULL
-                                                ? NULL
-                                                : cluster_snapshot_find_server(before, s->name);
+    const struct snapshot_server *earlier = cluster_snapshot_find_server(before, s->name);
     const int64_t now = server_info_number(s, "total_commands_processed"),
                   old = earlier == NULL ? -1
                                         : server_info_number(earlier, "total_commands_processed");

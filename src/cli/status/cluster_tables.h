@@ -4,7 +4,7 @@
 
 #include "cli/status/cluster_snapshot.h"
 
-/* `before` is the previous snapshot, from which rates are computed, or NULL. */
+/* `before` is the previous snapshot, from which rates are computed. It may be empty. */
 void server_table_print(struct screen *screen, const struct cluster_snapshot *snap,
                         const struct cluster_snapshot *before);
 void keyspace_table_print(struct screen *screen, const struct cluster_snapshot *snap);

@@ -183,10 +183,9 @@ static void print_status_screen(FILE *out, const struct options *opts,
              "%u of %u servers connected, %u keyspace%s, %u shard%s, feature level %llu "
              "(via %s in %s%s%s%s)",
              snap->n_connected, snap->n_servers, snap->n_keyspaces, plural(snap->n_keyspaces),
-             snap->n_shards, plural(snap->n_shards),
-             (unsigned long long)cluster_snapshot_feature_level(snap), queried_address,
-             format_human_duration(snap->took_ms, took), link->current != 0 ? "; " : "",
-             link->current != 0 ? target_address : "",
+             snap->n_shards, plural(snap->n_shards), (unsigned long long)snap->feature_level,
+             queried_address, format_human_duration(snap->took_ms, took),
+             link->current != 0 ? "; " : "", link->current != 0 ? target_address : "",
              link->current != 0 ? " is unreachable or has no majority" : "");
     print_styled_line(out, opts, STYLE_PLAIN, 2, text);
     if (dashboard_url(snap, text)[0] != 0) {
@@ -219,15 +218,16 @@ static void add_info_json(struct buf *doc, const struct snapshot_server *s, cons
     json_add_int(doc, field, max_i64(server_info_number(s, field), 0));
 }
 
-static void add_secret_json(struct buf *doc, const struct snapshot_server *s)
+static void add_secret_json(struct buf *doc, const struct snapshot_server *s,
+                            const struct diagnosis_server *facts)
 {
-    if (server_info_text(s, "cluster_secret_fingerprint").len == 0) {
+    if (facts->cluster_secret_fingerprint.len == 0) {
         json_add_null(doc, "cluster_secret");
         return;
     }
     json_open(doc, "cluster_secret", '{');
-    json_add_text(doc, "uses", server_info_text(s, "cluster_secret_fingerprint"));
-    json_add_text(doc, "also_accepts", server_info_text(s, "cluster_secret_second_fingerprint"));
+    json_add_text(doc, "uses", facts->cluster_secret_fingerprint);
+    json_add_text(doc, "also_accepts", facts->cluster_secret_second_fingerprint);
     json_add_int(doc, "second_connections",
                  max_i64(server_info_number(s, "cluster_secret_second_connections"), 0));
     json_close(doc, '}');
@@ -235,7 +235,8 @@ static void add_secret_json(struct buf *doc, const struct snapshot_server *s)
 
 /* Prints one server as a JSON object. "to_go" and "dialled" are the old names of
  * "shards_remaining" and "client_reachable", and are kept for existing scripts. */
-static void add_server_json(struct buf *doc, const struct snapshot_server *s)
+static void add_server_json(struct buf *doc, const struct snapshot_server *s,
+                            const struct diagnosis_server *facts)
 {
     json_open(doc, NULL, '{');
     json_add_text(doc, "name", s->name);
@@ -257,7 +258,7 @@ static void add_server_json(struct buf *doc, const struct snapshot_server *s)
     json_add_bool(doc, "connected", s->connected);
     json_add_int(doc, "shards_remaining", row_get_integer(s->row, "to-go"));
     json_add_bool(doc, "client_reachable", s->info.reply != NULL);
-    add_secret_json(doc, s);
+    add_secret_json(doc, s, facts);
     json_add_rows(doc, "broken_links", value_map_get(s->row, "broken-links"));
     add_info_json(doc, s, "transactions_in_doubt");
     json_add_uint(doc, "leads", s->n_led_shards);
@@ -274,10 +275,10 @@ static void print_status_json(FILE *out, const struct cluster_snapshot *snap)
     char url[STATUS_TEXT_MAX], advice[STATUS_TEXT_MAX];
 
     json_open(&doc, NULL, '{');
-    json_add_int(&doc, "level", cluster_snapshot_feature_level(snap));
+    json_add_int(&doc, "level", snap->feature_level);
     json_open(&doc, "servers", '[');
     for (uint32_t i = 0; i < snap->n_servers; i++)
-        add_server_json(&doc, &snap->servers[i]);
+        add_server_json(&doc, &snap->servers[i], &d->servers[i]);
     json_close(&doc, ']');
     json_open(&doc, "keyspaces", '[');
     for (uint32_t i = 0; i < snap->n_keyspaces; i++) {
@@ -331,24 +332,22 @@ static void query_other_servers(struct cluster_link *link, struct cluster_snapsh
 {
     const uint32_t first_server = link->current;
     const unsigned timeout_ms = link->timeout_ms;
+    bool has_majority = false;
 
     link->timeout_ms = OTHER_SERVER_TIMEOUT_MS;
-    for (uint32_t i = 0; i < link->n_servers; i++) {
+    for (uint32_t i = 0; i < link->n_servers && !has_majority; i++) {
         struct cluster_snapshot other;
         if (i == first_server || !link_connect_by_index(link, i) ||
             !cluster_snapshot_fetch(&other, link))
             continue;
-        if (cluster_snapshot_has_majority(&other)) {
-            cluster_snapshot_free(snap);
-            *snap = other;
-            link->timeout_ms = timeout_ms;
-            return;
-        }
-        cluster_snapshot_free(&other);
+        has_majority = cluster_snapshot_has_majority(&other);
+        cluster_snapshot_free(has_majority ? snap : &other);
+        if (has_majority) *snap = other;
     }
+    link->timeout_ms = timeout_ms;
+    if (has_majority) return;
     link_close(link);
     link->current = first_server;
-    link->timeout_ms = timeout_ms;
 }
 
 static void print_error_json(FILE *out, const struct cluster_link *link)
@@ -376,7 +375,7 @@ static int print_status_once(const struct options *opts, struct cluster_link *li
     if (!link_open(link, &opts->target, CALL_TIMEOUT_MS) || !cluster_snapshot_fetch(&snap, link))
         return report_no_reply(opts, link);
     if (!cluster_snapshot_has_majority(&snap)) query_other_servers(link, &snap);
-    print_snapshot(stdout, opts, link, &snap, NULL);
+    print_snapshot(stdout, opts, link, &snap, &(struct cluster_snapshot){.n_servers = 0});
     const int code = (int)snap.diagnosis.verdict.level;
     cluster_snapshot_free(&snap);
     return code;
@@ -416,11 +415,11 @@ static int print_status_repeatedly(const struct options *opts, struct cluster_li
      * retried forever. */
     if (!link_open(link, &opts->target, WATCH_TIMEOUT_MS)) return report_no_reply(opts, link);
     watch_screen_init(&watch, !opts->json && isatty(STDOUT_FILENO) != 0);
-    for (bool has_previous = false;;) {
+    for (;;) {
         const bool has_snapshot = query_any_server(link, &now);
         FILE *out = watch_screen_begin_frame(&watch);
         if (has_snapshot)
-            print_snapshot(out, opts, link, &now, has_previous ? &before : NULL);
+            print_snapshot(out, opts, link, &now, &before);
         else if (opts->json)
             print_error_json(out, link);
         else
@@ -430,7 +429,6 @@ static int print_status_repeatedly(const struct options *opts, struct cluster_li
         if (!has_snapshot) continue;
         cluster_snapshot_free(&before);
         before = now;
-        has_previous = true;
     }
 }
 

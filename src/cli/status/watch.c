@@ -26,16 +26,6 @@ static void on_exit_signal(int number)
     _exit(0);
 }
 
-static void block_exit_signals(bool is_blocked)
-{
-    sigset_t set;
-
-    sigemptyset(&set);
-    sigaddset(&set, SIGINT);
-    sigaddset(&set, SIGTERM);
-    sigprocmask(is_blocked ? SIG_BLOCK : SIG_UNBLOCK, &set, NULL);
-}
-
 void watch_screen_init(struct watch_screen *w, bool in_place)
 {
     const struct sigaction action = {.sa_handler = on_exit_signal};
@@ -83,14 +73,19 @@ static void draw_frame_in_place(const struct watch_screen *w)
 
 void watch_screen_draw_and_sleep(struct watch_screen *w, unsigned pause_ms)
 {
+    sigset_t exit_signals;
+
+    sigemptyset(&exit_signals);
+    sigaddset(&exit_signals, SIGINT);
+    sigaddset(&exit_signals, SIGTERM);
     fclose(w->out);
-    block_exit_signals(true); /* Do not exit in the middle of a frame. */
+    sigprocmask(SIG_BLOCK, &exit_signals, NULL); /* Do not exit in the middle of a frame. */
     if (w->in_place)
         draw_frame_in_place(w);
     else
         fwrite(w->text, 1, w->len, stdout);
     fflush(stdout);
-    block_exit_signals(false);
+    sigprocmask(SIG_UNBLOCK, &exit_signals, NULL);
     free(w->text);
     if (ferror(stdout)) exit(1); /* The reader has closed the pipe. */
     sleep_ms(pause_ms);

@@ -6,6 +6,7 @@
 #include <stdio.h>
 
 #include "acl/viewer.h"
+#include "admin/health/facts.h"
 #include "context/acl_log.h"
 #include "context/audit.h"
 #include "context/password.h"
@@ -29,8 +30,8 @@ static bool base64_decode(struct bytes text, struct buf *out)
 static bool address_has_host(struct bytes address, const char *name)
 {
     while (address.len > 0 && memchr(address.at, '/', address.len) != NULL)
-        (void)http_split_at(&address, '/');
-    return bytes_equal_nocase(http_split_at(&address, ':'), name);
+        (void)pop_item(&address, '/');
+    return bytes_equal_nocase(pop_item(&address, ':'), name);
 }
 
 /* Returns whether the Host header is safe from DNS rebinding, in which a web page points its own
@@ -40,7 +41,7 @@ static bool is_safe_host(const struct server *s, struct bytes field)
     /* An empty Host header is safe, because browsers always send one. So is an IPv6 address. */
     if (field.len == 0 || field.at[0] == '[') return true;
 
-    const struct bytes host = http_split_at(&field, ':');
+    const struct bytes host = pop_item(&field, ':');
     char name[META_ADDRESS_MAX + 1];
 
     snprintf(name, sizeof name, "%.*s", BYTES_ARGS(host));
@@ -94,9 +95,9 @@ static const struct acl_user *authenticate_basic(struct server *s, struct http_c
                                                  struct bytes authorization, bool is_trusted)
 {
     struct buf credentials = buf_new(s->mem);
-    const bool is_basic = bytes_equal_nocase(http_split_at(&authorization, ' '), "basic") &&
+    const bool is_basic = bytes_equal_nocase(pop_item(&authorization, ' '), "basic") &&
                           base64_decode(authorization, &credentials);
-    struct bytes password = buf_bytes(&credentials), name = http_split_at(&password, ':');
+    struct bytes password = buf_bytes(&credentials), name = pop_item(&password, ':');
     uint8_t hash[ACL_HASH_BYTES];
 
     if (name.len == 0) name = META_USER_DEFAULT;

@@ -253,14 +253,12 @@ static void read_request(struct server *s, struct http_connection *c)
                          "handshake, but tls-clients is off",
                          c->client.address);
         reject_request(s, c, r.error_status, "this port does not use TLS: use an http:// URL");
-        return;
-    }
-    if (r.error != NULL) {
+    } else if (r.error != NULL) {
         reject_request(s, c, r.error_status, r.error);
-        return;
+    } else {
+        c->class = http_route_class(&r);
+        set_connection_state(s, c, QUEUED);
     }
-    c->class = http_route_class(&r);
-    set_connection_state(s, c, QUEUED);
 }
 
 /* Finishes a response that has been sent, parses new input, and checks the timeout. */
@@ -352,21 +350,16 @@ static void limit_unsent_bytes(struct server *s)
 
 void http_end_iteration(struct server *s)
 {
-    const struct connection_list *all = &s->http->connections;
-    /* The passes use copies of the list, because they reorder and close connections. */
-    struct http_connection *order[HTTP_CONNECTIONS_MAX];
-    uint32_t n = all->n;
-
     s->http->wake_at.ns = 0;
-    if (n == 0) return;
-    memcpy(order, all->at, n * sizeof(struct http_connection *));
-    for (uint32_t i = 0; i < n; i++)
-        advance_connection(s, order[i]);
-    n = all->n;
-    memcpy(order, all->at, n * sizeof(struct http_connection *));
-    for (uint32_t i = 0; i < n; i++) {
-        if (order[i]->state == QUEUED) serve_queued_request(s, order[i]);
-        flush_connection(s, order[i]);
+    if (s->http->connections.n == 0) return;
+    /* The passes use copies of the list, because they reorder and close connections. */
+    struct connection_list order = s->http->connections;
+    for (uint32_t i = 0; i < order.n; i++)
+        advance_connection(s, order.at[i]);
+    order = s->http->connections;
+    for (uint32_t i = 0; i < order.n; i++) {
+        if (order.at[i]->state == QUEUED) serve_queued_request(s, order.at[i]);
+        flush_connection(s, order.at[i]);
     }
     limit_unsent_bytes(s);
 }

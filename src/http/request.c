@@ -4,6 +4,7 @@
 
 #include <limits.h>
 
+#include "admin/health/facts.h"
 #include "base/hex.h"
 #include "http/http.h"
 
@@ -189,25 +190,12 @@ static void percent_decode(struct bytes text, struct buf *out)
 bool http_query_next_value(struct bytes *query, const char *name, struct buf *value)
 {
     while (query->len > 0) {
-        struct bytes parameter = http_split_at(query, '&');
+        struct bytes parameter = pop_item(query, '&');
 
-        if (!bytes_equal(http_split_at(&parameter, '='), bytes_of_str(name))) continue;
+        if (!bytes_equal(pop_item(&parameter, '='), bytes_of_str(name))) continue;
         value->len = 0;
         percent_decode(parameter, value);
         return true;
     }
     return false;
-}
-
-struct bytes http_split_at(struct bytes *text, char separator)
-{
-    const struct bytes all = *text;
-    size_t len = 0;
-
-    if (all.len == 0) return all;
-    while (len < all.len && all.at[len] != (uint8_t)separator)
-        len++;
-    const size_t used = len < all.len ? len + 1 : len;
-    *text = (struct bytes){all.at + used, all.len - used};
-    return (struct bytes){all.at, len};
 }

@@ -47,6 +47,3 @@ struct http_request http_reader_get_request(const struct http_reader *r, struct 
  * false if there is none. Otherwise replaces the contents of `value` with the parameter's
  * percent-decoded value. */
 bool http_query_next_value(struct bytes *query, const char *name, struct buf *value);
-/* Returns the bytes before the first `separator`, or all bytes if there is none. Leaves
- * the bytes after the separator in *text. */
-struct bytes http_split_at(struct bytes *text, char separator);

@@ -8,8 +8,6 @@
 #include "base/text.h"
 #include "http/assets.h"
 
-static const char json_content_type[] = "application/json";
-
 static void serve_live(struct server *s, struct http_exchange *x)
 {
     (void)s;
@@ -27,26 +25,24 @@ static void check_keyspace_writable(struct server *s, struct bytes name,
                                "no such keyspace; `sennit keyspace list` shows the keyspaces");
         return;
     }
-    const struct availability a = availability_assess_keyspace(s, keyspace);
-    if (!a.writable) http_response_set_text(response, HTTP_STATUS_SERVICE_UNAVAILABLE, a.reason);
+    const char *reason = availability_assess_keyspace(s, keyspace).reason;
+    if (reason != NULL) http_response_set_text(response, HTTP_STATUS_SERVICE_UNAVAILABLE, reason);
 }
 
 static void serve_ready(struct server *s, struct http_exchange *x)
 {
     struct bytes query = x->request.query;
     struct buf name = buf_new(s->mem);
-    const char *reason = NULL;
+    bool has_keyspace = false;
 
     http_response_set_text(&x->response, HTTP_STATUS_OK, "ok");
     /* A server that is not running may not know the keyspaces yet. */
-    if (s->phase == PHASE_RUNNING && http_query_next_value(&query, "keyspace", &name)) {
-        do
-            check_keyspace_writable(s, buf_bytes(&name), &x->response);
-        while (x->response.status == HTTP_STATUS_OK &&
-               http_query_next_value(&query, "keyspace", &name));
-    } else {
-        reason = availability_not_ready_reason(s);
+    while (s->phase == PHASE_RUNNING && x->response.status == HTTP_STATUS_OK &&
+           http_query_next_value(&query, "keyspace", &name)) {
+        has_keyspace = true;
+        check_keyspace_writable(s, buf_bytes(&name), &x->response);
     }
+    const char *reason = has_keyspace ? NULL : availability_not_ready_reason(s);
     if (reason != NULL)
         http_response_set_text(&x->response, HTTP_STATUS_SERVICE_UNAVAILABLE, reason);
     buf_free(&name);
@@ -54,7 +50,6 @@ static void serve_ready(struct server *s, struct http_exchange *x)
 
 static void serve_metrics(struct server *s, struct http_exchange *x)
 {
-    x->response.content_type = "text/plain; version=0.0.4; charset=utf-8";
     if (x->scrape == NULL) x->scrape = metrics_scrape_start(s, &x->response.body);
     if (!metrics_scrape_continue(x->scrape)) return;
     metrics_scrape_free(x->scrape);
@@ -63,7 +58,6 @@ static void serve_metrics(struct server *s, struct http_exchange *x)
 
 static void serve_status(struct server *s, struct http_exchange *x)
 {
-    x->response.content_type = json_content_type;
     if (x->status == NULL) x->status = status_request_start(s, x->client->viewer);
     if (!status_request_poll(s, x->status, &x->response.body)) return;
     status_request_free(s, x->status);
@@ -74,21 +68,19 @@ static void serve_events(struct server *s, struct http_exchange *x)
 {
     struct bytes query = x->request.query;
     struct buf text = buf_new(s->mem);
-    int64_t after = 0;
+    uint64_t after = 0;
 
-    x->response.content_type = json_content_type;
     if (http_query_next_value(&query, "after", &text) &&
-        (!parse_i64(buf_bytes(&text), &after) || after < 0))
+        !parse_nonnegative_i64(buf_bytes(&text), &after))
         http_response_set_text(&x->response, HTTP_STATUS_BAD_REQUEST,
                                "invalid parameter: after must be an event id, or 0");
     else
-        status_write_events_document(s, (uint64_t)after, &x->response.body);
+        status_write_events_document(s, after, &x->response.body);
     buf_free(&text);
 }
 
 static void serve_history(struct server *s, struct http_exchange *x)
 {
-    x->response.content_type = json_content_type;
     status_write_history_document(s, &x->response.body);
 }
 
@@ -113,20 +105,22 @@ struct route_row {
     const char *path;
     void (*serve)(struct server *s, struct http_exchange *x);
     enum http_class class;
-    bool is_public; /* The path needs no password and accepts any Host field. */
+    bool is_public;           /* The path needs no password and accepts any Host field. */
+    const char *content_type; /* NULL if serve() sets the type. */
 };
 
 static const struct route_row *find_route(struct bytes path)
 {
     static const struct route_row routes[] = {
-        {"/livez", serve_live, HTTP_CLASS_LIVE, true},
-        {"/readyz", serve_ready, HTTP_CLASS_READY, true},
-        {"/metrics", serve_metrics, HTTP_CLASS_OTHER, true},
-        {"/api/status", serve_status, HTTP_CLASS_OTHER, false},
-        {"/api/events", serve_events, HTTP_CLASS_OTHER, false},
-        {"/api/history", serve_history, HTTP_CLASS_OTHER, false},
+        {"/livez", serve_live, HTTP_CLASS_LIVE, true, NULL},
+        {"/readyz", serve_ready, HTTP_CLASS_READY, true, NULL},
+        {"/metrics", serve_metrics, HTTP_CLASS_OTHER, true,
+         "text/plain; version=0.0.4; charset=utf-8"},
+        {"/api/status", serve_status, HTTP_CLASS_OTHER, false, "application/json"},
+        {"/api/events", serve_events, HTTP_CLASS_OTHER, false, "application/json"},
+        {"/api/history", serve_history, HTTP_CLASS_OTHER, false, "application/json"},
     };
-    static const struct route_row dashboard = {"/", serve_asset, HTTP_CLASS_OTHER, false};
+    static const struct route_row dashboard = {"/", serve_asset, HTTP_CLASS_OTHER, false, NULL};
 
     for (size_t i = 0; i < sizeof routes / sizeof routes[0]; i++)
         if (bytes_equal(path, bytes_of_str(routes[i].path))) return &routes[i];
@@ -146,6 +140,7 @@ bool http_serve_request(struct server *s, struct http_exchange *x)
     const struct route_row *route = find_route(request->path);
 
     x->response.status = HTTP_STATUS_OK;
+    if (route != NULL) x->response.content_type = route->content_type;
     if (request->method != HTTP_GET && request->method != HTTP_HEAD)
         http_response_set_text(&x->response, HTTP_STATUS_METHOD_NOT_ALLOWED,
                                "method not allowed: use GET or HEAD");

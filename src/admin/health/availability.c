@@ -7,6 +7,7 @@
 
 #include "admin/admin.h"
 #include "admin/health/health.h"
+#include "base/minmax.h"
 #include "controller/reconcile/integrity.h"
 #include "meta/placement.h"
 #include "meta/region_option.h"
@@ -139,7 +140,7 @@ static int32_t relay_failures_tolerated(struct assessment *a, struct server_id x
     for (uint32_t i = 0; i < m->n_servers; i++)
         n += cached_server_view(a, m->servers[i]->id)->connected &&
              health_may_relay(a->server, m->servers[i]->id, x, y);
-    return n - 1;
+    return n > 0 ? n - 1 : 0;
 }
 
 static void limit_tolerance_by_links(struct assessment *a, const struct server_id *ids, uint32_t n,
@@ -178,7 +179,7 @@ static void tally_voter_set(struct assessment *a, const struct raft_health *loca
     t->has_responding_quorum &= responding >= (a->is_multi ? 1 : quorum_to_commit(rules, n));
     t->n_responding = responding;
     a->has_no_redundancy |= n <= needed;
-    const int32_t tolerated = (int32_t)healthy - (int32_t)needed;
+    const int32_t tolerated = healthy > needed ? (int32_t)(healthy - needed) : 0;
     if (tolerated < t->failures_tolerated) t->failures_tolerated = tolerated;
     /* In MODE multi, each replica accepts writes without the others. */
     if (any_broken_link && !a->is_multi) limit_tolerance_by_links(a, ids, n, t);
@@ -264,20 +265,17 @@ static const char *write_failure_reason(struct assessment *a, const struct meta_
 static uint64_t multi_lag_ns(struct assessment *a, const struct shard *replica)
 {
     const struct server *s = a->server;
-    struct instant last_contact = s->started;
     struct server_id from;
-    uint64_t max_ns = 0, ns;
+    uint64_t last_contact_ns = s->started.ns, max_ns = 0, ns;
     uint32_t n = 0;
     bool any_responds = false;
 
     for (; shard_missing_writes(replica, n, s->now, &from, &ns); n++) {
-        if (ns > max_ns) max_ns = ns;
+        max_ns = max_u64(max_ns, ns);
         any_responds |= cached_server_view(a, from)->responds;
-        if (peer_last_contact(s, from).ns > last_contact.ns)
-            last_contact = peer_last_contact(s, from);
+        last_contact_ns = max_u64(last_contact_ns, peer_last_contact(s, from).ns);
     }
-    ns = n > 0 && !any_responds ? s->now.ns - last_contact.ns : 0;
-    return ns > max_ns ? ns : max_ns;
+    return n > 0 && !any_responds ? max_u64(max_ns, s->now.ns - last_contact_ns) : max_ns;
 }
 
 /* Fills `out` with the health of the local replica, and adds its lag to the assessment. Returns
@@ -290,8 +288,7 @@ static bool examine_replica(struct assessment *a, const struct shard *replica,
     if (replica == NULL) return false;
     raft_health(shard_raft(replica), s->now, out);
     const uint64_t lag_ns = a->is_multi ? multi_lag_ns(a, replica) : a->is_paxos ? 0 : out->lag_ns;
-    if (lag_ns / NS_PER_MS > a->result.replica_lag_ms)
-        a->result.replica_lag_ms = lag_ns / NS_PER_MS;
+    a->result.replica_lag_ms = max_u64(a->result.replica_lag_ms, lag_ns / NS_PER_MS);
     /* A new replica has no configuration until it has received a snapshot. */
     return out->config->n_voters > 0;
 }
@@ -327,7 +324,7 @@ static bool assess_idle_shard(struct assessment *a, const struct meta_shard *sha
      * timer wakes it for those writes. */
     if (a->is_multi && t.n_responding < shard->n_voters) return false;
     if (t.failures_tolerated < a->result.failures_tolerated)
-        a->result.failures_tolerated = t.failures_tolerated > 0 ? t.failures_tolerated : 0;
+        a->result.failures_tolerated = t.failures_tolerated;
     a->idle_voters = voters;
     return true;
 }
@@ -347,8 +344,7 @@ static void assess_shard(struct assessment *a, const struct meta_shard *shard,
     if (writer.v != 0 && !cached_server_view(a, writer)->responds) writer.v = 0;
     const char *failure = write_failure_reason(a, shard, local, &t, writer);
     const bool sees_elections = local != NULL && !a->is_multi && !a->is_paxos;
-    const int32_t tolerated = failure == NULL && t.failures_tolerated > 0 ? t.failures_tolerated
-                                                                          : 0;
+    const int32_t tolerated = failure == NULL ? t.failures_tolerated : 0;
 
     a->result.shards_leaderless += sees_elections ? writer.v == 0 : !t.has_responding_quorum;
     if (tolerated < a->result.failures_tolerated) a->result.failures_tolerated = tolerated;
@@ -433,7 +429,6 @@ struct availability availability_assess_keyspace(struct server *s, const struct 
     if (a.result.failures_tolerated == INT32_MAX ||
         (a.has_no_redundancy && !policy_tolerates_failure(&a)))
         a.result.failures_tolerated = -1;
-    a.result.writable = a.result.reason == NULL;
     return a.result;
 }
 
@@ -463,7 +458,7 @@ const char *availability_not_ready_reason(struct server *s)
     /* A server without a quorum is still useful if no keyspace needs one. */
     for (uint32_t i = 0; i < s->meta.n_keyspaces; i++) {
         const struct meta_keyspace *k = s->meta.keyspaces[i];
-        if (k->state == KEYSPACE_ACTIVE && !availability_assess_keyspace(s, k).writable)
+        if (k->state == KEYSPACE_ACTIVE && availability_assess_keyspace(s, k).reason != NULL)
             return cut_off ? "no quorum" : "starting";
     }
     return NULL;

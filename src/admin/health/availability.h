@@ -18,9 +18,9 @@
 #include "context/context.h"
 
 struct availability {
-    /* True if a write to any key of the keyspace would succeed through this server. */
-    bool writable;
-    const char *reason; /* A string literal that says why writes fail, or NULL. */
+    /* A string literal that says why writes fail, or NULL if a write to any key of the keyspace
+     * would succeed through this server. */
+    const char *reason;
     /* Number of further servers, whichever they are, that can fail while writes continue.
      * -1 if the keyspace's options or the size of the cluster allow no failure, or if the
      * keyspace is being created or dropped. */

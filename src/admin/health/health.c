@@ -24,9 +24,7 @@ static bool is_unrepairable(struct bytes problem)
 
 static bool is_removal_wait(struct bytes problem)
 {
-    const struct bytes start = BYTES_OF(INTEGRITY_REMOVAL_WAITS);
-
-    return problem.len > start.len && memcmp(problem.at, start.at, start.len) == 0;
+    return bytes_skip_prefix(&problem, INTEGRITY_REMOVAL_WAITS) && problem.len > 0;
 }
 
 /* ---- state of a shard ---- */
@@ -196,22 +194,17 @@ static void assess_shard_members(struct server *s, const struct gather *g,
 
 struct replica_count {
     uint32_t n;
-    struct server_set unreachable; /* `ids` has only the first NAMES_SHOWN servers. */
+    struct server_set unreachable; /* Only the first NAMES_SHOWN `ids` are valid. */
 };
-
-static void count_replica(const struct shard_view *view, struct server_id id,
-                          struct replica_count *count)
-{
-    count->n++;
-    if (has_server_replied(view, id)) return;
-    if (count->unreachable.n < NAMES_SHOWN) count->unreachable.ids[count->unreachable.n] = id;
-    count->unreachable.n++;
-}
 
 static void count_if_not_voter(const struct shard_view *view, struct server_id id,
                                struct replica_count *count)
 {
-    if (!server_ids_contain(view->voters.ids, view->voters.n, id)) count_replica(view, id, count);
+    if (server_ids_contain(view->voters.ids, view->voters.n, id)) return;
+    count->n++;
+    if (has_server_replied(view, id)) return;
+    if (count->unreachable.n < NAMES_SHOWN) count->unreachable.ids[count->unreachable.n] = id;
+    count->unreachable.n++;
 }
 
 /* Counts the voters and the learners. Every server has a replica of the meta shard, and a MODE
@@ -219,10 +212,8 @@ static void count_if_not_voter(const struct shard_view *view, struct server_id i
 static struct replica_count count_replicas(const struct shard_view *view)
 {
     const struct meta *m = &view->server->meta;
-    struct replica_count count = {.n = 0};
+    struct replica_count count = {view->voters.n, view->unreachable};
 
-    for (uint32_t i = 0; i < view->voters.n; i++)
-        count_replica(view, view->voters.ids[i], &count);
     for (uint32_t i = 0; view->keyspace == NULL && i < m->n_servers; i++)
         count_if_not_voter(view, m->servers[i]->id, &count);
     for (uint32_t i = 0; view->keyspace != NULL && !view->is_paxos && i < view->shard->n_learners;
@@ -512,11 +503,12 @@ static void explain_single_copy(const struct shard_view *view, struct health *h)
  * not report that it has too few followers, so that case is computed here. */
 static struct bytes leader_refusal_reason(const struct shard_view *view)
 {
-    if (view->leader_report == NULL || view->is_leaderless ||
-        health_write_blocking_problem(view->leader_report).len > 0 || view->voters.n == 1 ||
+    if (view->leader_report == NULL) return BYTES_OF("");
+    const struct bytes problem = health_write_blocking_problem(view->leader_report);
+
+    if (view->is_leaderless || problem.len > 0 || view->voters.n == 1 ||
         view->voters.n - view->unreachable.n >= quorum_to_acknowledge(&view->rules, view->voters.n))
-        return view->leader_report == NULL ? BYTES_OF("")
-                                           : health_write_blocking_problem(view->leader_report);
+        return problem;
     return bytes_of_str(refusal_text(SHARD_TOO_FEW_REPLICAS));
 }
 
@@ -836,7 +828,6 @@ static void advise_on_unused_server(struct server *s, const struct gather *g, st
                       "directory can no longer be used"
                     : "restart %s, which is unreachable but holds no replicas",
             server->name.at);
-        complete_health_row(h);
         return;
     }
 }

@@ -24,8 +24,9 @@ enum health_level {
 
 /* The health of one keyspace, without the explanation and the advice. */
 struct health_row {
+    /* The keyspace id, or 0 for the meta shard. Must be first, for sort_compare_u32(). */
+    uint32_t keyspace;
     char name[META_NAME_MAX + 1];
-    uint32_t keyspace; /* The keyspace id, or 0 for the meta shard. */
     enum health_level level;
     bool readable, writable;
     bool is_mirror; /* `writable` then refers to the writes of the source, not those of clients. */

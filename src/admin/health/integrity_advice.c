@@ -14,15 +14,10 @@ static bool strip_suffix(struct bytes *problem, struct bytes end)
     return true;
 }
 
-static bool strip_stranded_suffix(struct bytes *problem)
-{
-    return strip_suffix(problem, BYTES_OF(INTEGRITY_STRANDED));
-}
-
 enum integrity_state integrity_state_from_problem(struct bytes problem)
 {
     (void)strip_suffix(&problem, BYTES_OF(INTEGRITY_AWAITS_ACCEPTANCE));
-    (void)strip_stranded_suffix(&problem);
+    (void)strip_suffix(&problem, BYTES_OF(INTEGRITY_STRANDED));
     for (enum integrity_state state = INTEGRITY_DISPUTED;
          problem.len > 0 && state <= INTEGRITY_DIVERGED; state++)
         if (bytes_equal(problem, bytes_of_str(integrity_problem(state)))) return state;
@@ -73,7 +68,7 @@ static struct integrity_tally tally_replica_integrity(const struct gather *g,
         t.halted += state > INTEGRITY_CORRUPT;
         struct bytes problem = row->problem;
         t.awaits_acceptance |= strip_suffix(&problem, BYTES_OF(INTEGRITY_AWAITS_ACCEPTANCE));
-        const bool is_stranded = strip_stranded_suffix(&problem);
+        const bool is_stranded = strip_suffix(&problem, BYTES_OF(INTEGRITY_STRANDED));
         /* Prefer to report a stranded replica (one that cannot send writes that only it has),
          * because its repair needs the operator. */
         if (is_stranded == t.is_stranded ? state <= t.worst : t.is_stranded) continue;
@@ -87,13 +82,12 @@ static struct integrity_tally tally_replica_integrity(const struct gather *g,
 bool health_is_meta_stuck(const struct server *s, const struct gather *g, struct server_id id)
 {
     const struct meta_shard *meta = meta_shard(&s->meta, (struct group_id){META_GROUP});
-    const struct gather_part *part = gather_find_part(g, id);
 
-    if (meta == NULL || meta->n_voters != 1 || meta->voters[0].v != id.v || part == NULL)
-        return false;
-    const struct report_row *row = gather_find_row(part, meta->group);
+    if (meta == NULL || meta->n_voters != 1 || meta->voters[0].v != id.v) return false;
+    const struct report_row *row = gather_find_row(gather_find_part(g, id), meta->group);
     struct bytes problem = row == NULL ? BYTES_OF("") : row->problem;
-    return bytes_equal(problem, BYTES_OF(INTEGRITY_LOG_CORRUPT)) || strip_stranded_suffix(&problem);
+    return bytes_equal(problem, BYTES_OF(INTEGRITY_LOG_CORRUPT)) ||
+           strip_suffix(&problem, BYTES_OF(INTEGRITY_STRANDED));
 }
 
 void health_advise_takeover(const struct server *s, const struct gather *g, struct server_id id,

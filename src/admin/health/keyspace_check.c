@@ -53,12 +53,6 @@ struct keyspace_check_task {
     uint32_t n_rows;
 };
 
-static bool keyspace_check_step(struct server *s, struct task *t);
-static void free_keyspace_check(struct server *s, struct task *t);
-static const struct task_kind keyspace_check_kind = {.size = sizeof(struct keyspace_check_task),
-                                                     .step = keyspace_check_step,
-                                                     .cleanup = free_keyspace_check};
-
 /* ---- replies of the replicas ---- */
 
 static void record_replica_status(const struct server *s, struct checked_shard *c,
@@ -79,27 +73,6 @@ static void record_replica_status(const struct server *s, struct checked_shard *
     r->status = *status;
     r->last_reply_at = s->now;
     r->has_replied = true;
-}
-
-static void deliver_status_to_tasks(const struct server *s, const struct dlist *list,
-                                    struct server_id from, const struct integrity_message *m)
-{
-    for (struct dlist_link *link = list->first; link != NULL; link = link->next) {
-        struct task *t = CONTAINER_OF(link, struct task, link);
-        for (uint32_t i = 0; t->kind == &keyspace_check_kind && i < CONCURRENT_SHARDS_MAX; i++) {
-            struct checked_shard *c = ((struct keyspace_check_task *)(void *)t)->shards[i];
-            for (uint32_t k = 0; c != NULL && c->id == m->id && k < c->n_replicas; k++)
-                if (c->replicas[k].server.v == from.v)
-                    record_replica_status(s, c, &c->replicas[k], &m->status);
-        }
-    }
-}
-
-static void on_replica_status(struct server *s, struct server_id from,
-                              const struct integrity_message *m)
-{
-    deliver_status_to_tasks(s, &s->route->tasks.polling, from, m);
-    deliver_status_to_tasks(s, &s->route->tasks.runnable, from, m);
 }
 
 /* ---- one shard ---- */
@@ -310,6 +283,31 @@ static void free_keyspace_check(struct server *s, struct task *t)
     for (uint32_t i = 0; i < CONCURRENT_SHARDS_MAX; i++)
         if (k->shards[i] != NULL) free_shard_check(s, &k->shards[i]);
     buf_free(&k->rows);
+}
+
+static const struct task_kind keyspace_check_kind = {.size = sizeof(struct keyspace_check_task),
+                                                     .step = keyspace_check_step,
+                                                     .cleanup = free_keyspace_check};
+
+static void deliver_status_to_tasks(const struct server *s, const struct dlist *list,
+                                    struct server_id from, const struct integrity_message *m)
+{
+    for (struct dlist_link *link = list->first; link != NULL; link = link->next) {
+        struct task *t = CONTAINER_OF(link, struct task, link);
+        for (uint32_t i = 0; t->kind == &keyspace_check_kind && i < CONCURRENT_SHARDS_MAX; i++) {
+            struct checked_shard *c = ((struct keyspace_check_task *)(void *)t)->shards[i];
+            for (uint32_t k = 0; c != NULL && c->id == m->id && k < c->n_replicas; k++)
+                if (c->replicas[k].server.v == from.v)
+                    record_replica_status(s, c, &c->replicas[k], &m->status);
+        }
+    }
+}
+
+static void on_replica_status(struct server *s, struct server_id from,
+                              const struct integrity_message *m)
+{
+    deliver_status_to_tasks(s, &s->route->tasks.polling, from, m);
+    deliver_status_to_tasks(s, &s->route->tasks.runnable, from, m);
 }
 
 void admin_keyspace_check_command(struct server *s, struct client_ctx *c, struct bytes name)

@@ -40,9 +40,8 @@ static enum replica_condition get_condition(const void *context, struct group_id
     const struct cluster_view *view = context;
 
     if (!is_reachable(view, id)) return REPLICA_UNREACHABLE;
-    const struct report_row *row = view->g == NULL
-                                       ? NULL
-                                       : gather_find_row(gather_find_part(view->g, id), group);
+    if (view->g == NULL) return REPLICA_WORKING;
+    const struct report_row *row = gather_find_row(gather_find_part(view->g, id), group);
     return row != NULL && health_write_blocking_problem(row).len > 0 ? REPLICA_IMPAIRED
                                                                      : REPLICA_WORKING;
 }

@@ -11,6 +11,7 @@
 
 #include "admin/admin.h"
 #include "admin/status/status_state.h"
+#include "base/sort.h"
 
 enum {
     SHARDS_PER_ITERATION = 1024,
@@ -48,17 +49,10 @@ static struct health_row *health_rows_in(const struct buf *rows, uint32_t *n)
 
 static struct health_row *find_history_row(const struct health_history *h, uint32_t keyspace)
 {
-    uint32_t n, lo = 0;
+    uint32_t n;
     struct health_row *rows = health_rows_in(&h->rows, &n);
 
-    for (uint32_t hi = n; lo < hi;) {
-        const uint32_t mid = lo + (hi - lo) / 2;
-        if (rows[mid].keyspace < keyspace)
-            lo = mid + 1;
-        else
-            hi = mid;
-    }
-    return lo < n && rows[lo].keyspace == keyspace ? &rows[lo] : NULL;
+    return n == 0 ? NULL : bsearch(&keyspace, rows, n, sizeof *rows, sort_compare_u32);
 }
 
 /* Sets row->since, the time at which the health state began, from the earlier checks. `at` is the

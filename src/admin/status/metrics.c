@@ -19,6 +19,7 @@
 #include "admin/prometheus.h"
 #include "admin/status/registration_status.h"
 #include "admin/status/status.h"
+#include "base/minmax.h"
 #include "base/stats/counters.h"
 #include "base/text.h"
 #include "controller/reshard/report.h"
@@ -129,12 +130,9 @@ static void collect_multi_lag(const struct scrape *m, struct keyspace_series *se
     struct multi_lag lag;
 
     for (uint32_t i = 0; shard_missing_writes(replica, i, s->now, &lag.from, &lag.ns); i++) {
-        if (!is_up(m, lag.from)) {
-            const uint64_t last_contact_ns = peer_last_contact(s, lag.from).ns;
-            const uint64_t unreachable_ns = s->now.ns - (last_contact_ns != 0 ? last_contact_ns
-                                                                              : s->started.ns);
-            if (unreachable_ns > lag.ns) lag.ns = unreachable_ns;
-        }
+        const uint64_t contact_ns = peer_last_contact(s, lag.from).ns;
+        if (!is_up(m, lag.from))
+            lag.ns = max_u64(lag.ns, s->now.ns - (contact_ns != 0 ? contact_ns : s->started.ns));
         record_max_lag(&series->multi_lags, lag);
     }
 }
@@ -206,8 +204,7 @@ static void collect_health(struct server *s, struct keyspace_series *series,
         (series->failures_tolerated < 0 || a.failures_tolerated < series->failures_tolerated))
         series->failures_tolerated = a.failures_tolerated;
     series->shards_leaderless += a.shards_leaderless;
-    if (a.replica_lag_ms * NS_PER_MS > series->replica_lag_ns)
-        series->replica_lag_ns = a.replica_lag_ms * NS_PER_MS;
+    series->replica_lag_ns = max_u64(series->replica_lag_ns, a.replica_lag_ms * NS_PER_MS);
     collect_regions(s, series, k);
 }
 
@@ -402,16 +399,18 @@ static bool put_host_value(const struct scrape *m, const char *name)
 }
 
 /* Writes one sample for each space-separated word in `words`. The sample is the value that the host
- * reports under a name that consists of `prefix`, the word and `suffix`. */
+ * reports under a name that consists of `prefix`, the word and `suffix`. The word is also the value
+ * of the label, unless the word has the form "value=name". */
 static void put_host_values(const struct scrape *m, const char *label, const char *prefix,
                             const char *words, const char *suffix)
 {
     for (struct bytes rest = bytes_of_str(words); rest.len > 0;) {
-        const struct bytes word = pop_item(&rest, ' ');
+        struct bytes word = pop_item(&rest, ' '), value = word;
         char name[64];
 
+        (void)bytes_pop_until(&word, '=', &value);
         snprintf(name, sizeof name, "%s%.*s%s", prefix, BYTES_ARGS(word), suffix);
-        prometheus_push_label(m->p, label, word);
+        prometheus_push_label(m->p, label, value);
         put_host_value(m, name);
         prometheus_pop_labels(m->p, 0);
     }
@@ -430,27 +429,10 @@ static void put_thread_times(const struct scrape *m)
     }
 }
 
-/* Writes one sample for each file of certificates, from a value that the host reports under a name
- * such as tls_certificate_<suffix>. */
-static void put_certificate_times(const struct scrape *m, const char *suffix)
-{
-    static const struct {
-        const char *use, *file;
-    } files[] = {{"server", "certificate"},
-                 {"authority", "authority"},
-                 {"peer", "peer_certificate"},
-                 {"peer_authority", "peer_authority"}};
-    char name[64];
-
-    for (size_t i = 0; i < sizeof files / sizeof files[0]; i++) {
-        snprintf(name, sizeof name, "tls_%s_%s", files[i].file, suffix);
-        prometheus_push_label(m->p, "use", bytes_of_str(files[i].use));
-        put_host_value(m, name);
-        prometheus_pop_labels(m->p, 0);
-    }
-}
-
 /* ---- the rows of metric.def ---- */
+
+static const char certificate_files[] =
+    "server=certificate authority peer=peer_certificate peer_authority";
 
 #define METRIC(name_, type_, labels_, help_, samples_)                                             \
     static void put_##name_(const struct scrape *m, const struct keyspace_series *k)               \

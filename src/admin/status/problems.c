@@ -1,13 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Writes the facts for the diagnosis (health/diagnosis.h), and its result for /metrics. */
-#include <string.h>
-
 #include "admin/admin.h"
 #include "admin/eviction.h"
 #include "admin/health/threshold.h"
 #include "admin/prometheus.h"
 #include "admin/status/registration_status.h"
 #include "admin/status/status_state.h"
+#include "base/hex.h"
 #include "meta/record.h"
 #include "shard/keyspace_error.h"
 
@@ -23,11 +22,6 @@ static struct bytes keyspace_of_shard(const void *ctx, int64_t group)
     return k == NULL ? BYTES_OF("") : meta_text_bytes(&k->name);
 }
 
-static int hex_value(uint8_t digit)
-{
-    return digit <= '9' ? digit - '0' : digit - 'a' + 10;
-}
-
 /* Converts the JSON object of info_write_json() to lines of the form "field:value". */
 static void put_info_lines(struct bytes json, struct buf *out)
 {
@@ -40,9 +34,9 @@ static void put_info_lines(struct bytes json, struct buf *out)
             continue;
         }
         if (c == '\\' && at + 5 < json.len && json.at[at + 1] == 'u') {
-            const bool is_ascii = memcmp(json.at + at + 2, "00", 2) == 0;
-            const int code = hex_value(json.at[at + 4]) * 16 + hex_value(json.at[at + 5]);
-            c = is_ascii && code >= ' ' && code <= '~' ? (uint8_t)code : '?';
+            struct cursor digits = {json.at + at + 2, json.at + json.len};
+            uint32_t code;
+            c = hex_read(&digits, 4, &code) && code >= ' ' && code <= '~' ? (uint8_t)code : '?';
             at += 5;
         } else if (c == '\\' && at + 1 < json.len) {
             c = json.at[++at];

@@ -336,11 +336,9 @@ static void explain_startup_state(struct server *s, const char *name, struct buf
     const char *state = s->bootstrap_wait_reason != NULL ? s->bootstrap_wait_reason
                         : s->phase == PHASE_JOINING      ? "joining a cluster"
                                                          : "reading its data from disk";
-    int len = 0;
-
     /* The first clause of `bootstrap_wait_reason` is the state, and the rest explains the state. */
-    while (state[len] != 0 && state[len] != ':' && state[len] != ';')
-        len++;
+    const int len = (int)strcspn(state, ":;");
+
     snprintf(out->summary, sizeof out->summary, "%s serves no requests yet: it is %.*s",
              name[0] != 0 ? name : "This server", len, state);
     status_set_advice(s,

@@ -19,13 +19,6 @@ enum {
 };
 _Static_assert((int)STATUS_BUCKETS == (int)HISTOGRAM_BUCKETS, "the wire format is fixed");
 
-static bool has_only_zero_stats(const struct status_keyspace *k)
-{
-    const struct status_keyspace zero = {.id = k->id};
-
-    return memcmp(k, &zero, sizeof zero) == 0;
-}
-
 /* Appends the keyspaces with nonzero statistics. Returns the id of the first keyspace that
  * did not fit, or UINT32_MAX. */
 static uint32_t put_keyspace_stats(struct server *s, struct buf *out)
@@ -45,7 +38,8 @@ static uint32_t put_keyspace_stats(struct server *s, struct buf *out)
                             .conflicts = keyspace_stats_total_conflicts(stats)}};
         memcpy(r.as.keyspace.reads, stats->reads.buckets, sizeof r.as.keyspace.reads);
         memcpy(r.as.keyspace.writes, stats->writes.buckets, sizeof r.as.keyspace.writes);
-        if (has_only_zero_stats(&r.as.keyspace)) continue;
+        const struct status_keyspace zero = {.id = id};
+        if (memcmp(&r.as.keyspace, &zero, sizeof zero) == 0) continue;
         status_record_put(out, &r);
         n++;
     }

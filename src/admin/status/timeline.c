@@ -166,11 +166,6 @@ static void start_event_logging(struct server *s)
 
 /* ---- reachability ---- */
 
-static struct wall_time wall_time_of(const struct server *s, struct instant then)
-{
-    return (struct wall_time){s->wall.ms - (int64_t)((s->now.ns - then.ns) / NS_PER_MS)};
-}
-
 static void observe_server_up(struct server *s, const struct peer *p, struct status_member *m)
 {
     const struct bytes name = bytes_of_str(m->name);
@@ -200,13 +195,13 @@ static void observe_server_down(struct server *s, const struct peer *p, struct s
      * that reply if possible. */
     const bool knows_start = p != NULL && p->last_reply_at.ns > awake.ns &&
                              p->last_reply_at.ns + DOWN_AFTER_MS * NS_PER_MS < m->missing_since.ns;
+    const struct instant start = knows_start ? p->last_reply_at : m->missing_since;
     snprintf(text, sizeof text, "%s is unreachable from %s", m->name, s->identity.name);
-    event_log_add_copy(
-        s, &(struct cluster_event){
-               .kind = CLUSTER_EVENT_SERVER_DOWN,
-               .time = wall_time_of(s, knows_start ? p->last_reply_at : m->missing_since),
-               .server = bytes_of_str(m->name),
-               .text = bytes_of_str(text)});
+    event_log_add_copy(s, &(struct cluster_event){
+                              .kind = CLUSTER_EVENT_SERVER_DOWN,
+                              .time = {s->wall.ms - (int64_t)((s->now.ns - start.ns) / NS_PER_MS)},
+                              .server = bytes_of_str(m->name),
+                              .text = bytes_of_str(text)});
     m->logged_reachability = MEMBER_DOWN;
 }
 

@@ -28,9 +28,9 @@ static void start_collection(struct server *s, struct traffic_history *h)
 
 static void add_sample(struct server *s, struct traffic_history *h)
 {
-    struct buf *sample = &h->samples[h->n_samples % TRAFFIC_SAMPLES_MAX];
+    struct buf *sample = &h->samples[h->n_samples++ % TRAFFIC_SAMPLES_MAX];
 
-    if (h->n_samples++ >= TRAFFIC_SAMPLES_MAX) buf_free(sample);
+    buf_free(sample);
     *sample = buf_new(s->mem);
     json_open(sample, NULL, '{');
     json_add_int(sample, "time_ms",
@@ -59,17 +59,13 @@ void traffic_history_tick(struct server *s, struct traffic_history *h)
     if (h->running != NULL && gather_is_complete(s, h->running)) finish_collection(s, h);
 }
 
-static uint64_t oldest_sample(const struct traffic_history *h)
-{
-    return h->n_samples - (h->n_samples < TRAFFIC_SAMPLES_MAX ? h->n_samples : TRAFFIC_SAMPLES_MAX);
-}
-
 void traffic_history_write_json(const struct traffic_history *h, struct buf *out)
 {
     json_open(out, NULL, '{');
     json_open(out, "samples", '[');
-    for (uint64_t i = oldest_sample(h); i < h->n_samples; i++) {
-        const struct buf *sample = &h->samples[i % TRAFFIC_SAMPLES_MAX];
+    for (uint32_t i = 0; i < TRAFFIC_SAMPLES_MAX; i++) {
+        const struct buf *sample = &h->samples[(h->n_samples + i) % TRAFFIC_SAMPLES_MAX];
+        if (sample->len == 0) continue; /* The ring is not full yet. */
         json_put_name(out, NULL);
         buf_put(out, sample->at, sample->len);
     }
@@ -80,6 +76,6 @@ void traffic_history_free(struct server *s, struct traffic_history *h)
 {
     if (h->previous != NULL) gather_release(s, h->previous);
     if (h->running != NULL) gather_release(s, h->running);
-    for (uint64_t i = oldest_sample(h); i < h->n_samples; i++)
-        buf_free(&h->samples[i % TRAFFIC_SAMPLES_MAX]);
+    for (uint32_t i = 0; i < TRAFFIC_SAMPLES_MAX; i++)
+        buf_free(&h->samples[i]);
 }

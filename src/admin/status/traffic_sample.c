@@ -3,6 +3,7 @@
 #include "admin/status/traffic_sample.h"
 
 #include "base/json.h"
+#include "base/stats/counters.h"
 #include "base/stats/histogram.h"
 #include "wire/status_record.h"
 
@@ -125,12 +126,9 @@ static void put_keyspace(const char *name, const struct traffic *t, struct traff
 {
     uint64_t requests[STATUS_BUCKETS];
 
-    for (uint32_t i = 0; i < STATUS_BUCKETS; i++) {
+    for (uint32_t i = 0; i < STATUS_BUCKETS; i++)
         requests[i] = t->reads[i] + t->writes[i];
-        total->reads[i] += t->reads[i];
-        total->writes[i] += t->writes[i];
-    }
-    total->errors += t->errors;
+    counters_add(total, t, sizeof *t, 1);
     if (count_events(requests) == 0) return;
     json_open(out, NULL, '{');
     json_add_str(out, "name", name);

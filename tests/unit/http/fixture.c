@@ -181,7 +181,7 @@ struct availability availability_assess_keyspace(struct server *s, const struct 
 {
     const bool writable = k == &fixture_of(s)->up;
 
-    return (struct availability){.writable = writable, .reason = writable ? NULL : "no leader"};
+    return (struct availability){.reason = writable ? NULL : "no leader"};
 }
 
 const char *availability_not_ready_reason(struct server *s)

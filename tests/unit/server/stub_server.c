@@ -90,6 +90,7 @@ void stub_server_input(struct stub_server *h, uint64_t conn, struct bytes data)
 bool stub_server_end_iteration(struct stub_server *h, struct buf *out, size_t send_bytes_max)
 {
     h->n_actions = 0;
+    h->s.stats.iterations++;
     const bool more = clients_end_iteration(&h->s);
     for (uint32_t i = 0; i < h->n_actions; i++) {
         const struct server_action *a = &h->actions[i];

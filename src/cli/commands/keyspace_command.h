@@ -21,4 +21,5 @@ int run_keyspace_preview(struct resp_client *c, const struct keyspace_options *o
 bool is_reshard_command(const struct arg_list *words);
 /* Sends the KEYSPACE command `args` of such a subcommand, shows the progress of the resharding, and
  * waits for its end. */
-int run_reshard_command(struct resp_client *c, const struct keyspace_options *o, const char *const *args);
+int run_reshard_command(struct resp_client *c, const struct keyspace_options *o,
+                        const char *const *args);

@@ -128,16 +128,23 @@ static bool find_in_rollback(const struct world *w, struct bytes value, struct r
     return false;
 }
 
-/* Returns the write whose value the last successful read returned, or NULL. */
+/* Returns the write whose value the last successful read returned, or NULL. Several deletes have
+ * the same value, and then the last acknowledged one counts. */
 static const struct linear_op *find_final_write(const struct test_object *o)
 {
+    const struct linear_op *found = NULL;
     uint32_t value = 0;
 
     for (uint32_t i = 0; i < o->n_ops; i++)
         if (o->ops[i].kind == LINEAR_READ && o->states[i] == OP_OK) value = o->ops[i].result_value;
-    for (uint32_t i = 0; i < o->n_ops; i++)
-        if (o->ops[i].kind == LINEAR_WRITE && o->ops[i].a == value) return &o->ops[i];
-    return NULL;
+    for (uint32_t i = 0; i < o->n_ops; i++) {
+        const struct linear_op *op = &o->ops[i];
+        if (op->kind != LINEAR_WRITE || op->a != value) continue;
+        if (found == NULL ||
+            (o->states[i] == OP_OK && !found->is_unknown && op->completed_ns > found->completed_ns))
+            found = op;
+    }
+    return found;
 }
 
 /* Returns whether the key is finally absent, and `write` or a write that may follow it has a

@@ -29,7 +29,8 @@ import peers
 from loads import resp
 from stall_cases import (DATA_SETS, FIRST, KEYSPACE, MODES, PAXOS_ELEMENTS, Case, DataSet,
                          command_names, long_value, variables)
-from systems import TROUBLE, Cluster, Redis, Sennit, Server, fail, redis_client, say, text
+from systems import (TROUBLE, Cluster, Redis, Sennit, Server, fail, redis_client, say, text,
+                     wait_until)
 
 TARGET_MS = 20
 STATES = ("warm", "deleted", "cold", "hung")
@@ -212,6 +213,15 @@ class System:
         for server in self.cluster.servers:
             server.wait_ready()
         self.cluster.wait_whole()
+        if self.name in ("raft", "primary"):
+            wait_until(self.pin_leader, 60, "a leadership transfer")
+
+    def pin_leader(self) -> bool:
+        """FAILOVER exempts the shard from leader balancing, which would interrupt a command."""
+        with contextlib.suppress(WrongReply):
+            execute(self.server("leader"), f"FAILOVER {KEYSPACE} TO {self.server('follower').name}")
+            return True
+        return False
 
     def prepare(self, data: DataSet, state: str, elements: range) -> range:
         """Brings the servers into the state, and returns the elements that exist."""
@@ -340,7 +350,7 @@ def measure_hung(system: System, role: str) -> Iterator[tuple[str, Result]]:
 
 
 def run_case(system: System, data: DataSet, case: Case, state: str, role: str, n: int) -> Result:
-    """Repeats the case once after a change of leader, which balancing or other load can cause."""
+    """Repeats the case once after a change of leader, which other load can cause."""
     for _ in range(2):
         try:
             elements = system.prepare(data, state, range(FIRST, FIRST + n))

@@ -235,24 +235,6 @@ bool forward_decode(struct bytes in, struct forward *out)
     return true;
 }
 
-uint32_t forward_peek_n_args(const struct forward *f)
-{
-    struct cursor lookahead = f->commands;
-    uint32_t n_args = 0;
-
-    check(get_count(&lookahead, FORWARD_ARGS_MAX, &n_args));
-    return n_args;
-}
-
-void forward_next_command(struct forward *f, struct bytes *args)
-{
-    uint32_t n_args = 0;
-
-    check(get_count(&f->commands, FORWARD_ARGS_MAX, &n_args));
-    for (uint32_t i = 0; i < n_args; i++)
-        check(get_blob(&f->commands, &args[i]));
-}
-
 void forward_reply_encode(struct buf *out, const struct forward_reply *r)
 {
     check(r->status >= FORWARD_DONE && r->status < FORWARD_STATUS_END);

@@ -391,7 +391,7 @@ struct forward {
     uint64_t adoption_round;
     uint32_t n_watches, n_commands;
     struct cursor watches;  /* The encoded watched keys; read with forward_get_watch(). */
-    struct cursor commands; /* The encoded commands; read with forward_next_command(). */
+    struct cursor commands; /* The encoded commands; read with forward_get_n_args(). */
 };
 /* Appends the header of a forwarded request. The caller must then call
  * forward_put_watch() `n_watches` times and forward_put_command() `n_commands` times. */
@@ -419,10 +419,6 @@ MUST_USE bool forward_decode_header(struct bytes in, struct forward *out);
 MUST_USE bool forward_get_watch(struct cursor *in, struct forward_watch *out);
 /* Reads the number of a command's arguments, which follow as blobs. */
 MUST_USE bool forward_get_n_args(struct cursor *in, uint32_t *n_args);
-/* Returns the number of arguments of the next command, without consuming the command. */
-uint32_t forward_peek_n_args(const struct forward *f);
-/* Reads the next command into `args`, which must have forward_peek_n_args() elements. */
-void forward_next_command(struct forward *f, struct bytes *args);
 
 enum forward_status {
     FORWARD_DONE = 1, /* The request was executed, and `bytes` holds the replies. */

@@ -55,10 +55,12 @@ static void check_forward(struct bytes in, struct buf *again)
         forward_put_watch(again, &w);
     }
     for (uint32_t i = 0; i < f.n_commands; i++) {
-        const uint32_t n_args = forward_peek_n_args(&f);
+        uint32_t n_args = 0;
+        check(forward_get_n_args(&f.commands, &n_args));
         struct bytes *args = malloc(n_args * sizeof *args);
         check(args != NULL);
-        forward_next_command(&f, args);
+        for (uint32_t a = 0; a < n_args; a++)
+            check(get_blob(&f.commands, &args[a]));
         forward_put_command(again, args, n_args);
         if (f.kind == FORWARD_META) check_meta_command(args, n_args, again->mem);
         free(args);

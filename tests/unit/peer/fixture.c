@@ -6,6 +6,7 @@
 #include <string.h>
 
 #include "base/hash.h"
+#include "forward_reader.h"
 #include "mem_test_alloc.h"
 #include "replication/raft/raft.h"
 
@@ -361,9 +362,8 @@ bool find_sent_forward(const struct fixture *fx, uint64_t conn, uint32_t nth, st
             if (m.kind != MESSAGE_FORWARD || !forward_decode(m.body, out)) continue;
             if (nth-- > 0) continue;
             struct forward copy = *out;
-            const uint32_t n = forward_peek_n_args(&copy);
+            const uint32_t n = read_forwarded_command(&copy, args, 8);
             assert_in_range(n, 1, 8);
-            forward_next_command(&copy, args);
             *last = args[n - 1];
             return true;
         }

@@ -6,6 +6,7 @@
 
 #include <string.h>
 
+#include "forward_reader.h"
 #include "mem_test_alloc.h"
 #include "route/request/authorize.h"
 #include "route/request/request.h"
@@ -131,8 +132,7 @@ static void expect_part(struct plan_fixture *r, uint32_t i, const char *commands
     r->text.len = 0;
     for (uint32_t k = 0; k < part->n_commands; k++) {
         struct bytes args[16];
-        const uint32_t n = forward_peek_n_args(&f);
-        forward_next_command(&f, args);
+        const uint32_t n = read_forwarded_command(&f, args, 16);
         for (uint32_t a = 0; a < n; a++)
             buf_putf(&r->text, "%s%.*s",
                      a > 0   ? " "
@@ -333,8 +333,7 @@ static void evaluate_all(struct scratch_store *w, struct bytes commands, uint32_
     while (n-- > 0) {
         struct bytes args[16];
         const struct command *container;
-        const uint32_t n_args = forward_peek_n_args(&f);
-        forward_next_command(&f, args);
+        const uint32_t n_args = read_forwarded_command(&f, args, 16);
         scratch_store_run_command(w, command_find(args, n_args, &container), args, n_args,
                                   &(struct reply){replies, 2});
     }

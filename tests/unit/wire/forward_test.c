@@ -2,6 +2,7 @@
 /* Tests the encoding of forwarded commands and their replies (src/wire/forward.c). */
 #include "unit.h"
 
+#include "forward_reader.h"
 #include "mem_test_alloc.h"
 #include "wire/frame.h"
 
@@ -75,14 +76,11 @@ static void forwarded_request_round_trips(void **state)
     assert_true(w.last_change.v == UINT64_MAX);
     assert_int_equal(cursor_remaining(&f.watches), 0);
 
-    assert_int_equal(forward_peek_n_args(&f), 3);
-    assert_int_equal(forward_peek_n_args(&f), 3);
-    forward_next_command(&f, args);
+    assert_int_equal(read_forwarded_command(&f, args, 3), 3);
     assert_true(bytes_equal(args[0], BYTES_OF("SET")));
     assert_true(bytes_equal(args[1], BYTES_OF("k")));
     assert_int_equal(args[2].len, 0);
-    assert_int_equal(forward_peek_n_args(&f), 2);
-    forward_next_command(&f, args);
+    assert_int_equal(read_forwarded_command(&f, args, 3), 2);
     assert_true(bytes_equal(args[0], BYTES_OF("GET")));
     assert_int_equal(cursor_remaining(&f.commands), 0);
     buf_free(&b);

@@ -209,6 +209,36 @@ def test_all_servers_continue_while_an_unsynced_write_hangs(make_cluster, librar
         cluster.wait_equal_digests(keyspace)
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("is_replicated", [True, False])
+@pytest.mark.long_except("True")
+def test_multi_serves_cached_keys_while_all_disks_hang(make_cluster, library, is_replicated):
+    """Only the server with the write notices the hang, and forwards its reads. If the third replica
+    lacks a write, the second needs its disk for the read, and the read must be sent again."""
+    cluster, disks = start(make_cluster, library, 3, {"multi": "MODE multi"},
+                           ["--request-timeout", "5m"])
+    cluster.wait_ready()
+    server = cluster[1]
+    if not is_replicated:
+        cluster[2].kill9()
+    assert server.ask("SET", "multi:cached", 1) == "OK"
+    for replica in cluster.servers[:3 if is_replicated else 2]:
+        wait_until(lambda r=replica: r.ask("GET", "multi:cached") == b"1")
+    disks[1].order(HANGS, WAL, "sync")
+    with server.conn(timeout=60) as writer, server.conn(timeout=60) as c:
+        writer.send("SET", "multi:pending", 2)
+        wait_until(lambda: "disk does not respond" in server.log_text(), 30)
+        # These disks hang only now, so that no background write reveals their state.
+        for disk in disks[0], disks[2]:
+            disk.order(HANGS, WAL, "sync")
+        assert c("PING") == "PONG" and b"uptime_in_seconds" in c("INFO")
+        assert c("GET", "multi:cached") == b"1"
+        for disk in disks:
+            disk.order(0)
+        assert writer.read() == "OK"
+    wait_until(lambda: cluster[0].ask("GET", "multi:pending") == b"2")
+
+
 @pytest.mark.parametrize("error, part", [(errno.EROFS, WAL), (errno.EIO, STORE)])
 @pytest.mark.long_except("30-wal/wal-")
 def test_the_others_continue_after_a_disk_error(make_cluster, library, error, part):

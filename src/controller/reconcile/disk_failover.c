@@ -9,6 +9,7 @@
 #include "replication/multi/causal.h"
 #include "replication/raft/quorum.h"
 #include "route/backpressure/disk_health.h"
+#include "route/backpressure/throttle_peers.h"
 #include "route/outage.h"
 
 enum { RANK_HEALTHY = 0, RANK_DELETES_ONLY, RANK_UNUSABLE, RANK_COUNT };
@@ -228,6 +229,8 @@ void disk_failover_update(struct server *s)
     disk_state_update(s);
     if (LIKELY(!disks->has_changed) && (next_at->ns == 0 || s->now.ns < next_at->ns)) return;
     disks->has_changed = false;
+    /* The other servers must know the disk's state before they receive this server's requests. */
+    throttle_broadcast_signal(s, s->route->throttle.signal, false);
     bool must_repeat = disks->own != DISK_OK || disks->n_failing_peers > 0;
     disks->only_forwards = disks->own == DISK_HUNG;
     for (uint32_t i = 0; i < s->n_groups; i++) {

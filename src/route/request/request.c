@@ -280,7 +280,11 @@ bool request_evaluate(struct server *s, struct group_state *gs, struct request *
     case REPLY_DEFERRED: return true;
     }
     if (r->origin == FROM_PEER && !IS_MUTANT(s->config.mutant, site_reply_uncovered))
-        shard_cover_reply_position(gs->shard, &r->position, s->wal_errno != 0, &condition);
+        shard_cover_reply_position(
+            gs->shard, &r->position, s->wal_errno != 0,
+            UNLIKELY(s->route->disks.own != DISK_OK || s->route->disks.n_failing_peers > 0) &&
+                r->kind == FORWARD_COMMANDS,
+            &condition);
     if (r->throttle.has_waited) gs->route->throttle.stalled_since.ns = 0;
     group_state_mark_dirty(s, gs);
     if (r->state != 0) request_leave_state(s, r);

@@ -4,6 +4,7 @@
 #include "route/request/request_wait.h"
 
 #include "base/mutation.h"
+#include "route/backpressure/disk_health.h"
 #include "route/outage.h"
 #include "route/request/fetch_wait.h"
 #include "route/request/paxos_prefetch.h"
@@ -631,8 +632,9 @@ static bool is_delayed_by_bulk_data(const struct server *s, const struct group_s
 }
 
 /* Handles the early timer of a forwarded read. Retries the read elsewhere if the target
- * server has become unreachable or is no longer the leader, and otherwise sets the timer
- * again. Returns false if the request should be treated as timed out. */
+ * server has become unreachable, is no longer the leader, or is a leaderless replica with a hung
+ * disk. Otherwise sets the timer again. Returns false if the request should be treated as timed
+ * out. */
 static bool recheck_forwarded_read(struct server *s, struct group_state *gs, struct request *r)
 {
     if (r->state != REQUEST_SENT || !r->reads_only || s->now.ns >= r->deadline.ns) return false;
@@ -641,7 +643,9 @@ static bool recheck_forwarded_read(struct server *s, struct group_state *gs, str
      * read could see the effects of a later write. */
     const bool is_only_in_flight = r->queue->n_in_flight == 1;
     if (deposed && !is_only_in_flight) return false;
-    if (is_only_in_flight && (deposed || !outage_has_recent_contact(s, r->destination.server)))
+    if (is_only_in_flight && (deposed || !outage_has_recent_contact(s, r->destination.server) ||
+                              (disk_state_of(s, r->destination.server) == DISK_HUNG &&
+                               group_lacks_capability(s, r->group, CAPABILITY_LEADER))))
         abandon_sent_request(s, gs, r);
     else
         set_request_timer(s, r);

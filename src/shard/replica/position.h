@@ -25,10 +25,11 @@ bool site_has_write_left_shard(const struct shard *s, const struct shard_positio
 /* Ensures that the position sent with a MODE multi reply covers both the data in that
  * reply and the client's previous position `seen`. The client can then continue at
  * another replica without seeing older data. This may log an empty entry, for which
- * `condition` then waits. If this replica cannot log, the reply gets no position. The
- * function does nothing outside MODE multi. */
+ * `condition` then waits. If this replica cannot log, the reply gets no position. Neither
+ * does a read of data that all replicas have, if `avoids_disk` is set. Set it while any server's disk
+ * fails, because this disk may then hang unnoticed. The function does nothing outside MODE multi. */
 void shard_cover_reply_position(struct shard *s, const struct shard_position *seen, bool log_full,
-                                struct shard_reply_condition *condition);
+                                bool avoids_disk, struct shard_reply_condition *condition);
 /* Returns POSITION_REACHED if the write at `p` has been written to this replica's
  * write-ahead log. The write is then on disk as soon as that log is synced up to
  * `*end`. */

@@ -198,8 +198,19 @@ static enum shard_position_state check_session_position(const struct shard *s,
     return site_check_position(s, p);
 }
 
+/* Returns whether every replica has synced the data that a read has seen. */
+static bool is_read_on_all_replicas(struct shard *s, const struct shard_reply_condition *read)
+{
+    struct causal_peer_status other;
+
+    causal_on_durable(s->site->causal, s->applied);
+    for (uint32_t i = 0; causal_get_peer_status(s->site->causal, i, s->now, &other); i++)
+        if (!other.has_reported || !other.has_same_members || other.n_to_send > 0) return false;
+    return !read->wrote && read->reply_index.v <= s->applied.v && !s->wal.may_lose_commits;
+}
+
 void shard_cover_reply_position(struct shard *s, const struct shard_position *seen, bool log_full,
-                                struct shard_reply_condition *condition)
+                                bool avoids_disk, struct shard_reply_condition *condition)
 {
     if (s->site == NULL || condition->reply_index.v == 0 ||
         (condition->wrote && condition->index.v != 0))
@@ -212,7 +223,8 @@ void shard_cover_reply_position(struct shard *s, const struct shard_position *se
     const struct causal *core = s->site->causal;
     const bool moved = seen->index.v != 0 && seen->term.v != causal_last_own_dot(core).writer;
     if (!moved && condition->reply_index.v <= causal_own_durable_index(core).v) return;
-    if (log_full || shard_session_position(s).index.v == 0)
+    if (log_full || (avoids_disk && is_read_on_all_replicas(s, condition)) ||
+        shard_session_position(s).index.v == 0)
         condition->reply_index.v = 0;
     else
         condition->index = raft_last_index(s->raft);

@@ -8,6 +8,7 @@
 #include "shard/evict/limit.h"
 #include "shard/multi/replication/site_rejoin.h"
 #include "shard/multi/site.h"
+#include "shard/replica/position.h"
 #include "shard/shard_world.h"
 #include "store/readers/export.h"
 
@@ -702,6 +703,38 @@ static void state_transfer_survives_reconnect_and_later_partition(void **state)
     shards_free(w);
 }
 
+/* Returns whether replica 2 would have to write to its disk for a forwarded GET. */
+static bool forwarded_read_needs_disk(struct shard_world *w, const char *reply, bool avoids_disk)
+{
+    struct shard *s = w->replicas[2].shard;
+
+    shards_expect(w, 2, "GET k", reply);
+    shard_cover_reply_position(s, &(struct shard_position){0}, false, avoids_disk, &w->condition);
+    return w->condition.index.v > shard_applied_index(s).v;
+}
+
+static void read_of_replicated_data_needs_no_disk_during_disk_failure(void **state)
+{
+    const struct policy lww = policy_of(CONFLICT_LWW);
+    struct shard_world *w = shards_new_leaderless(3, &lww);
+    (void)state;
+
+    shards_expect(w, 1, "SET k 1", "+OK\r\n");
+    shards_run(w, 2000);
+    assert_false(forwarded_read_needs_disk(w, "$1\r\n1\r\n", true));
+    assert_true(forwarded_read_needs_disk(w, "$1\r\n1\r\n", false));
+    shards_run(w, 2000);
+
+    /* Without a position, the client could go on to read the old value at replica 3. */
+    w->replicas[3].disk_stalled = true;
+    shards_expect(w, 1, "SET k 2", "+OK\r\n");
+    shards_run(w, 2000);
+    assert_true(forwarded_read_needs_disk(w, "$1\r\n2\r\n", true));
+    w->replicas[3].disk_stalled = false;
+    shards_run(w, 2000);
+    shards_free(w);
+}
+
 /* A replica does not evict while its memtable is paused for a checkpoint. Here a delete shrinks
  * the memtable during that pause, so the checkpoint never begins. */
 static void site_evicts_after_checkpoint_is_no_longer_needed(void **state)
@@ -794,6 +827,7 @@ int main(void)
         cmocka_unit_test(state_transfer_starts_again_soon_after_sender_restarts),
         cmocka_unit_test(sender_serves_another_site_soon_after_receiver_restarts),
         cmocka_unit_test(state_transfer_survives_reconnect_and_later_partition),
+        cmocka_unit_test(read_of_replicated_data_needs_no_disk_during_disk_failure),
         cmocka_unit_test(site_evicts_after_checkpoint_is_no_longer_needed),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

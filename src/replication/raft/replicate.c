@@ -698,15 +698,25 @@ bool raft_has_quorum_contact(const struct raft *raft)
     return raft->now.ns < check_quorum_deadline(raft);
 }
 
+/* Returns whether a majority of the voters, not counting this leader, may have working disks. */
+static bool others_may_elect(const struct raft *raft)
+{
+    uint32_t n_fit = 0;
+
+    for (uint32_t i = 0; i < raft->n_peers; i++)
+        n_fit += raft->peers[i].voter && !raft_is_unfit_leader(raft, raft->peers[i].id);
+    return n_fit > raft_current_config(raft)->n_voters / 2u;
+}
+
 /* Returns when the leader must step down unless its disk makes progress. A leader with a
  * stuck disk cannot persist entries, but its heartbeats would prevent the election of
- * another leader. A sole voter never steps down, since no other replica could take
- * over. */
+ * another leader. If no other replica could take over, the leader stays and serves reads. */
 static uint64_t disk_stall_deadline(const struct raft *raft)
 {
     if (raft->disk.n_writes == 0 || raft_is_sole_voter(raft)) return UINT64_MAX;
-    return raft->disk.writes[raft->disk.writes_head].progress_at.ns +
-           RAFT_DISK_STALL_TIMEOUTS * raft->settings.election_ns;
+    const uint64_t at = raft->disk.writes[raft->disk.writes_head].progress_at.ns +
+                        RAFT_DISK_STALL_TIMEOUTS * raft->settings.election_ns;
+    return raft->now.ns < at || others_may_elect(raft) ? at : UINT64_MAX;
 }
 
 void raft_leader_on_tick(struct raft *raft)

@@ -233,6 +233,38 @@ static void R36_R110_leader_with_stuck_disk_steps_down(void **state)
     rig_close(&rig);
 }
 
+static bool has_failed_disk(const void *failed, struct server_id id)
+{
+    return ((const bool *)failed)[id.v];
+}
+
+static void leader_with_stuck_disk_stays_until_others_can_elect(void **state)
+{
+    struct rig rig;
+    struct raft_settings s = rig_settings();
+    bool failed[4] = {false};
+    (void)state;
+    s.is_unfit = has_failed_disk;
+    s.unfit_ctx = failed;
+    rig_open(&rig, 1, s, (struct raft_start){.config = rig_voters(3)});
+    rig_become_ready_leader(&rig);
+    rig_propose(&rig, "a");
+    rig_end_iteration(&rig);
+    failed[1] = failed[2] = failed[3] = true;
+    for (uint32_t i = 0; i < 120; i++) {
+        failed[2] = i < 60;
+        rig_recv_ack(&rig, 2, 1);
+        rig_recv_ack(&rig, 3, 1);
+        rig_tick_after(&rig, 100 * NS_PER_MS);
+        assert_int_equal(rig_info(&rig).role, RAFT_LEADER);
+        assert_true(rig.out.wake_at.ns > rig.now.ns);
+    }
+    failed[3] = false;
+    rig_tick_after(&rig, 100 * NS_PER_MS);
+    assert_int_equal(rig_info(&rig).role, RAFT_FOLLOWER);
+    rig_close(&rig);
+}
+
 static void R37_commit_index_is_sent_before_next_heartbeat(void **state)
 {
     struct rig rig;
@@ -831,6 +863,7 @@ int main(void)
         cmocka_unit_test(sole_voter_waits_for_removed_leader),
         cmocka_unit_test(R35_commit_does_not_wait_for_leaders_disk),
         cmocka_unit_test(R36_R110_leader_with_stuck_disk_steps_down),
+        cmocka_unit_test(leader_with_stuck_disk_stays_until_others_can_elect),
         cmocka_unit_test(R37_commit_index_is_sent_before_next_heartbeat),
         cmocka_unit_test(R39_partitioned_leader_limits_uncommitted_bytes),
         cmocka_unit_test(R45_ack_frees_inflight_window_up_to_its_index),

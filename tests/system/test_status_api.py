@@ -242,6 +242,12 @@ def test_a_killed_leader_and_a_lost_quorum(make_cluster, tmp_path):
     assert f"have failed since {since:%H:%M} UTC: " in health["summary"]
     text = cli_status(survivor)
     assert text.startswith(health["headline"] + "\n") and f" run: {health['command']}\n" in text
+    lines = text.splitlines()
+    names = sorted((leader.name, second.name))
+    assert sorted(re.findall(r"^    run: .* --name (s\d) ", text, re.M)) == names
+    assert sorted(re.match(r"  to do: restart (s\d), (s\d);", lines[1]).groups()) == names
+    assert "cannot reach" not in text and "\n" not in health["command"]
+    assert "keyspace_unwritable" in [p["code"] for p in seen["problems"]]
     down = named(seen["servers"])[leader.name]
     assert (down["reachable"], down["info"]) == (False, None) and down["last_seen_ms"] < killed_ms
     assert f"http://{down['http']}" == leader.http_url
@@ -250,7 +256,9 @@ def test_a_killed_leader_and_a_lost_quorum(make_cluster, tmp_path):
 
     with running(health["command"]):
         cluster.wait_writes(survivor)
-        with running(wait_level(survivor, "at-risk")["health"]["command"]):
+        command = wait_level(survivor, "at-risk")["health"]["command"]
+        assert lines[3] == f"    run: {command}"
+        with running(command):
             wait_level(survivor, "healthy")
             wait_event(survivor, "restart", f"^{leader.name} restarted$")
             # The restarted server shows what happened while it was down.

@@ -101,7 +101,8 @@ struct verdict verdict_of_row(struct bytes health)
 {
     struct verdict v = {.level = (enum health_level)fact_number(health, "level"),
                         .since_ms = fact_number(health, "since_ms"),
-                        .command = fact_text(health, "command")};
+                        .command = fact_text(health, "command"),
+                        .more_commands = fact_text(health, "more_commands")};
 
     COPY_TEXT(v.summary, fact_text(health, "summary"));
     COPY_TEXT(v.help, fact_text(health, "help"));

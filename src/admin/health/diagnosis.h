@@ -72,7 +72,8 @@ struct verdict {
     enum health_level level;
     int64_t since_ms; /* When this level began, or -1. */
     char summary[HEALTH_SUMMARY_MAX], help[HEALTH_SUMMARY_MAX];
-    struct bytes command; /* The shell command that helps, or empty. */
+    /* The shell command that helps, or empty, and a line for each further server to start. */
+    struct bytes command, more_commands;
 };
 
 struct diagnosis {

@@ -262,19 +262,20 @@ static void explain_cut_off(const struct shard_view *view, struct health *h)
     const struct meta_server *server = meta_server(&view->server->meta, other->server);
     const uint32_t others = view->gather->n_parts - 1;
 
-    char who[32] = "server";
+    char who[32] = "server", names[NAMES_TEXT_MAX] = "the servers that are down";
 
     if (others != 1) snprintf(who, sizeof who, "%u servers", others);
+    if (view->unreachable.n > 0) format_server_names(view, &view->unreachable, names);
     format_health_text(
         h->reason,
         "%s (the server queried) cannot reach the other %s: it is partitioned, or %s down",
         view->server->identity.name, who, others == 1 ? "the other server is" : "they are");
     format_health_text(
         h->advice,
-        "start the servers that are down; if they are running, fix the network or query "
-        "another server (sennit status --server %s); if their data is permanently lost, "
+        "restart %s; if the network is the cause, fix it or query "
+        "another server (sennit status --server %s); if that data is permanently lost, "
         "see sennit recover --help",
-        server == NULL ? "HOST:PORT" : server->client_address.at);
+        names, server == NULL ? "HOST:PORT" : server->client_address.at);
 }
 
 /* Explains how many replicas are unreachable. Only voters decide whether the shard is available, so

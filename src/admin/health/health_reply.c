@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Writes the rows of KEYSPACE HEALTH, and the sentence that summarizes a keyspace's health. */
+#include "admin/health/facts.h"
 #include "admin/health/health.h"
 #include "admin/health/regions.h"
 
@@ -46,7 +47,7 @@ void health_reply_row(struct server *s, const struct gather *g, const struct hea
     struct buf text = buf_new(s->mem);
 
     health_append_sentence(h, s->wall, &text);
-    reply_map(r, 14);
+    reply_map(r, 15);
     reply_map_field_str(r, "name", h->row.name);
     reply_map_field_int(r, "level", h->row.level);
     reply_map_field_int(r, "readable", h->row.readable);
@@ -60,9 +61,11 @@ void health_reply_row(struct server *s, const struct gather *g, const struct hea
     reply_map_field_bytes(r, "help", buf_bytes(&text));
     text.len = 0;
     remedy_append_shell_command(s, reader, g, h->keyspace, &h->remedy, &text);
-    reply_map_field_bytes(r, "command", buf_bytes(&text));
+    struct bytes commands = buf_bytes(&text);
+    reply_map_field_bytes(r, "command", pop_item(&commands, '\n'));
     reply_map_field_int(r, "since_ms", h->row.since.ms != 0 ? h->row.since.ms : -1);
     regions_write_health_fields(s, g, h->keyspace, r);
     reply_map_field_str(r, "cause", h->row.cause);
+    reply_map_field_bytes(r, "more_commands", commands);
     buf_free(&text);
 }

@@ -145,7 +145,8 @@ static void check_health(struct diagnosis *d, uint32_t i)
                                  glob_match(BYTES_OF("server * " HEALTH_CAUSE_HUNG_DISK),
                                             bytes_of_str(row->cause));
     if (row->level == HEALTH_UNWRITABLE)
-        ADD(d, keyspace_unwritable, name, bytes_of_str(text), fact_text(health, "help"));
+        ADD(d, keyspace_unwritable, name, bytes_of_str(text), fact_text(health, "help"))
+            ->is_in_tables = glob_match(BYTES_OF("* (the server queried) *"), bytes_of_str(text));
     else
         ADD(d, keyspace_degraded, name, bytes_of_str(text), fact_text(health, "help"))
             ->is_in_tables = row->writable && is_server_state;

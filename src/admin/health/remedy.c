@@ -182,16 +182,19 @@ static bool put_start_command(struct server *s, const struct gather *g, struct s
     return ok;
 }
 
-static bool put_start_any_command(struct server *s, const struct gather *g,
-                                  const struct server_set *servers, struct buf *out)
+/* Appends one line for each server that has a start command. The commands are not joined, because
+ * a server's own command line runs in the foreground. */
+static bool put_start_commands(struct server *s, const struct gather *g,
+                               const struct server_set *servers, struct buf *out)
 {
     const size_t start = out->len;
 
     for (uint32_t i = 0; i < servers->n; i++) {
-        if (put_start_command(s, g, servers->ids[i], out)) return true;
-        out->len = start;
+        const size_t before = out->len;
+        if (before > start) buf_put_u8(out, '\n');
+        if (!put_start_command(s, g, servers->ids[i], out)) out->len = before;
     }
-    return false;
+    return out->len > start;
 }
 
 static bool put_show_disk_command(struct server *s, struct server_id id, struct buf *out)
@@ -258,7 +261,7 @@ static bool put_remedy_command(struct server *s, enum remedy_reader reader, cons
 
     switch (r->kind) {
     case REMEDY_NONE: return false;
-    case REMEDY_START: return put_start_any_command(s, g, &r->servers, out);
+    case REMEDY_START: return put_start_commands(s, g, &r->servers, out);
     case REMEDY_RAISE_MEMORY: return put_raise_memory_command(s, reader, &r->servers, out);
     case REMEDY_SHOW_DISK: return put_show_disk_command(s, first, out);
     case REMEDY_REMOVE:

@@ -14,7 +14,7 @@
 
 enum remedy_kind {
     REMEDY_NONE = 0,
-    REMEDY_START,        /* Start one of the servers. */
+    REMEDY_START,        /* Start the servers, with one line for each. */
     REMEDY_REMOVE,       /* Remove the first server, which holds no replicas. */
     REMEDY_RAISE_MEMORY, /* Raise the memory limit of the servers. */
     REMEDY_SHOW_DISK,    /* Show the free space of the first server. */

@@ -144,11 +144,13 @@ static void print_summary(FILE *out, const struct options *opts, const struct di
                       2, text);
     if (d.verdict.help[0] == 0) return;
     print_advice(out, d.verdict.help);
-    if (d.verdict.command.len == 0) return;
-    /* The command is not wrapped, so that it can be copied. */
-    fputs("    run: ", out);
-    print_escaped(out, hints_adapt_command(d.verdict.command));
-    fputc('\n', out);
+    /* A command is not wrapped, so that it can be copied. */
+    for (struct bytes c = d.verdict.command; c.len > 0;
+         c = pop_item(&d.verdict.more_commands, '\n')) {
+        fputs("    run: ", out);
+        print_escaped(out, hints_adapt_command(c));
+        fputc('\n', out);
+    }
 }
 
 /* Writes the URL of the dashboard on the queried server, or else on any connected server.

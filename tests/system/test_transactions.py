@@ -99,6 +99,24 @@ def test_a_watched_key_in_any_shard_counts(bank):
         assert c("EXEC") == ["OK"]
 
 
+@pytest.mark.parametrize("n_keys, change, result", [
+    (4096, "unrelated", ["OK"]), (4097, "none", ["OK"]), (4097, "unrelated", None),
+    (4096, "watched", None), (4097, "watched", None)])
+@pytest.mark.long_except("4096-unrelated-result0", "4097-watched-None")
+def test_a_shard_tracks_4096_absent_watched_keys(make_cluster, n_keys, change, result):
+    """Beyond the limit, EXEC may abort without need, but still misses no change."""
+    server = make_cluster(1)[0]
+    with server.conn() as c, server.conn() as other:
+        assert other("SET", "from", 1) == "OK"
+        assert c("WATCH", *[f"absent{i}" for i in range(n_keys)]) == "OK"
+        if change == "unrelated":
+            assert other("RENAME", "from", "to") == "OK"
+        elif change == "watched":
+            assert [other("RENAME", "from", "absent0"), other("DEL", "absent0")] == ["OK", 1]
+        assert [c("MULTI"), c("SET", "done", 1), c("EXEC")] == ["OK", "QUEUED", result]
+        assert other("GET", "done") == (b"1" if result else None)
+
+
 def test_a_request_with_an_id_is_carried_out_once(bank):
     """R63, over several shards: the answer is the first one's, from whichever server."""
     for server in (*bank.servers, bank[0]):

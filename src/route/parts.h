@@ -135,8 +135,8 @@ struct waiters {
     /* Keys (struct awaited_key) that have been written to, and whose blocked commands must
      * therefore be checked for available elements. */
     struct dlist changed_keys;
-    /* The shards (struct shard_waiters) that could not be read when a changed key was due to be
-     * checked. All their keys are checked once they can be read again. */
+    /* The shards (struct shard_waiters) whose queues still hold ended waiters, or that could not be
+     * read when a key changed. All keys of the latter are checked once they can be read again. */
     struct dlist postponed_shards;
     /* Blocked commands whose server was notified of an element and has not sent the
      * command again yet, oldest notification first. */

@@ -4,6 +4,7 @@
 #include "route/blocking/waiters.h"
 
 #include "base/hash.h"
+#include "base/minmax.h"
 #include "base/mutation.h"
 #include "data/collection/blocking.h"
 #include "data/usage/usage.h"
@@ -26,6 +27,10 @@ enum {
     /* A blocking command with more than this many keys is queued only if the memory limit
      * leaves space for its queues. */
     UNCHECKED_KEYS_MAX = 4096,
+    /* The work (base/coroutine.h) of adding a waiter to one queue and looking up the key. */
+    WORK_PER_KEY = 64,
+    /* One call of waiters_notify_next_key() removes a waiter from this many queues. */
+    REMOVALS_PER_CALL = 2,
 };
 
 /* The leader's queues of blocked commands, such as BLPOP, for one shard during one Raft
@@ -33,7 +38,7 @@ enum {
 struct shard_waiters {
     struct dlist_link link, postponed_link;
     struct server *server;
-    struct group_state *gs;
+    struct group_state *gs; /* NULL once the term has ended and only `ended` remains. */
     struct term term;
     /* Random hash seed. The tables below identify a key, or what a command waits for
      * (struct wait_condition), by its hash alone, without comparing bytes. */
@@ -43,6 +48,9 @@ struct shard_waiters {
     /* Maps the hash of a struct wait_condition to its queue of blocked commands. */
     struct hmap by_demand;
     struct dlist leases;
+    struct dlist ended; /* The waiters that have ended, but are still in some queues. */
+    uint64_t n_arrivals;
+    bool has_postponed_keys;
 };
 
 /* A key that commands are waiting for. */
@@ -52,6 +60,7 @@ struct awaited_key {
     uint64_t hash;
     uint32_t slot; /* The key's hash slot. */
     struct dlist queues;
+    struct dlist found_empty; /* The queue entries whose search has found this key empty. */
 };
 
 /* The blocked commands with the same wait_condition, such as an element in one list. */
@@ -66,7 +75,7 @@ struct waiter_queue {
 };
 
 struct waiter_queue_entry {
-    struct dlist_link link;
+    struct dlist_link link, empty_link;
     /* The queue in which the blocked command waits for this key. NULL if the same key
      * appears earlier in the command's arguments. */
     struct waiter_queue *queue;
@@ -75,13 +84,17 @@ struct waiter_queue_entry {
 
 struct waiter {
     struct dlist_link link, notified_link;
-    struct server_lease *lease;
+    struct server_lease *lease; /* NULL if the waiter has ended. */
     uint64_t ticket;
+    uint64_t arrival; /* Each queue is sorted by this number. */
     /* The serial number of this command's pop request, if that request may be waiting on this
      * server for commands that blocked earlier to pop first. Otherwise 0. */
     uint64_t waiting_request_serial;
     struct instant notified_at;
-    uint32_t n_entries;
+    /* The serial number of the last try that searched in steps, and the iteration of its last step. */
+    uint64_t search_serial, search_iteration;
+    bool *is_empty; /* For each key: that search found no element, and the key is unchanged. */
+    uint32_t n_keys, n_entries; /* The waiter is in the queues of its first `n_entries` keys. */
     struct waiter_queue_entry entries[];
 };
 
@@ -100,6 +113,12 @@ struct server_lease {
 static void mark_key_changed(struct awaited_key *key)
 {
     dlist_append(&key->owner->server->route->waiters.changed_keys, &key->changed_link);
+    while (key->found_empty.first != NULL) {
+        struct waiter_queue_entry *e = CONTAINER_OF(key->found_empty.first,
+                                                    struct waiter_queue_entry, empty_link);
+        e->waiter->is_empty[e - e->waiter->entries] = false;
+        dlist_remove(&key->found_empty, &e->empty_link);
+    }
 }
 
 static void mark_all_keys_changed(const struct shard_waiters *owner)
@@ -195,55 +214,102 @@ static uint32_t count_waiters_ahead(const struct shard_waiters *owner,
     uint32_t rank = 0;
 
     if (q == NULL || IS_MUTANT(owner->server->config.mutant, waiter_passed)) return 0;
-    for (struct dlist_link *at = q->entries.first;
-         at != NULL && waiter_of_queue_link(at) != w && rank < NOTIFIED_MAX; at = at->next)
-        rank++;
+    for (struct dlist_link *at = q->entries.first; at != NULL && rank < NOTIFIED_MAX;
+         at = at->next) {
+        if (w != NULL && waiter_of_queue_link(at)->arrival >= w->arrival) break;
+        rank += waiter_of_queue_link(at)->lease != NULL;
+    }
     return rank;
 }
 
 /* ---- waiters and leases ---- */
 
+static uint64_t keys_per_step(const struct server *s)
+{
+    return replica_budget_step_work(&s->replica_budget) / WORK_PER_KEY + 1;
+}
+
+static size_t waiter_size(uint32_t n_keys)
+{
+    return sizeof(struct waiter) + n_keys * (sizeof(struct waiter_queue_entry) + sizeof(bool));
+}
+
+/* Returns a waiter that is in no queue yet, or NULL if memory is too short for its queues. */
 static struct waiter *waiter_new(struct server *s, struct server_lease *lease, uint64_t ticket,
                                  const struct blocking_call *b)
 {
-    struct waiter *w = mem_alloc_zeroed(s->mem, sizeof *w + b->n_keys * sizeof *w->entries);
+    const uint64_t bytes_per_key = 2 * (sizeof(struct waiter_queue) + sizeof(struct awaited_key));
 
-    w->lease = lease;
-    w->ticket = ticket;
-    w->n_entries = b->n_keys;
-    s->route->waiters.n++;
+    if (b->n_keys > UNCHECKED_KEYS_MAX && !mem_has_space(s->mem, b->n_keys * bytes_per_key))
+        return NULL;
+    struct waiter *w = mem_alloc(s->mem, waiter_size(b->n_keys));
+    *w = (struct waiter){.lease = lease,
+                         .ticket = ticket,
+                         .arrival = ++lease->owner->n_arrivals,
+                         .is_empty = (bool *)(w->entries + b->n_keys),
+                         .n_keys = b->n_keys};
     dlist_append(&lease->waiters, &w->link);
     hmap_put(&lease->by_ticket, ticket, w);
-    for (uint32_t i = 0; i < b->n_keys; i++) {
-        const struct wait_condition d = blocking_wait_condition(b, i);
-        struct waiter_queue *q = find_or_add_waiter_queue(lease->owner, &d);
-        if (q->entries.last != NULL && waiter_of_queue_link(q->entries.last) == w) continue;
-        w->entries[i] = (struct waiter_queue_entry){.queue = q, .waiter = w};
-        dlist_append(&q->entries, &w->entries[i].link);
-    }
     return w;
 }
 
-/* Removes the blocked command `w` from its queues and frees it. The command's keys are
- * marked as changed, so that an element that was reserved for `w` goes to the next
- * command in the queue. */
-static void waiter_free(struct server *s, struct waiter *w)
+/* Adds `w` to the queues of at most `n_max` more keys, ahead of the waiters that arrived later. */
+static void join_queues(struct waiter *w, const struct blocking_call *b, uint64_t n_max)
 {
-    if (w == NULL) return;
-    for (uint32_t i = 0; i < w->n_entries; i++) {
-        struct waiter_queue *q = w->entries[i].queue;
+    for (; n_max > 0 && w->n_entries < min_u64(w->n_keys, b->n_keys); n_max--) {
+        const struct wait_condition d = blocking_wait_condition(b, w->n_entries);
+        struct waiter_queue *q = find_or_add_waiter_queue(w->lease->owner, &d);
+        struct waiter_queue_entry *e = &w->entries[w->n_entries++];
+        struct dlist_link *prev = q->entries.last;
+        w->lease->owner->server->route->waiters.n += w->n_entries == w->n_keys;
+        while (prev != NULL && waiter_of_queue_link(prev)->arrival > w->arrival)
+            prev = prev->prev;
+        *e = (struct waiter_queue_entry){.waiter = w};
+        if (prev != NULL && waiter_of_queue_link(prev) == w) continue;
+        struct dlist_link **next = prev != NULL ? &prev->next : &q->entries.first;
+        e->queue = q;
+        e->link = (struct dlist_link){*next, prev};
+        *(*next != NULL ? &(*next)->prev : &q->entries.last) = &e->link;
+        *next = &e->link;
+    }
+}
+
+/* Removes the ended waiter `w` from at most `n_max` queues, and frees it after the last queue. The
+ * keys are marked as changed, so that an element that was reserved for `w` goes to the next waiter. */
+static void leave_queues(struct server *s, struct shard_waiters *owner, struct waiter *w,
+                         uint64_t n_max)
+{
+    for (; n_max > 0 && w->n_entries > 0; n_max--) {
+        struct waiter_queue_entry *e = &w->entries[--w->n_entries];
+        struct waiter_queue *q = e->queue;
         if (q == NULL) continue;
-        dlist_remove(&q->entries, &w->entries[i].link);
+        dlist_remove(&q->key->found_empty, &e->empty_link);
+        dlist_remove(&q->entries, &e->link);
         if (q->entries.first == NULL)
             waiter_queue_free(s, q);
         else if (q->demand.consumes && !IS_MUTANT(s->config.mutant, waiter_keeps_turn))
             mark_key_changed(q->key);
     }
+    if (w->n_entries > 0) {
+        dlist_append(&owner->ended, &w->link);
+        dlist_append(&s->route->waiters.postponed_shards, &owner->postponed_link);
+        return;
+    }
+    dlist_remove(&owner->ended, &w->link);
+    mem_free(s->mem, w, waiter_size(w->n_keys));
+}
+
+/* Ends the blocked command `w`. If `w` has many keys, it leaves their queues in later steps. */
+static void waiter_free(struct server *s, struct waiter *w)
+{
+    if (w == NULL) return;
+    struct shard_waiters *owner = w->lease->owner;
     dlist_remove(&s->route->waiters.notified, &w->notified_link);
     dlist_remove(&w->lease->waiters, &w->link);
     hmap_remove(&w->lease->by_ticket, w->ticket);
-    s->route->waiters.n--;
-    mem_free(s->mem, w, sizeof *w + w->n_entries * sizeof *w->entries);
+    s->route->waiters.n -= w->n_entries == w->n_keys;
+    w->lease = NULL;
+    leave_queues(s, owner, w, keys_per_step(s));
 }
 
 static struct server_lease *lease_find(const struct shard_waiters *owner, struct server_id server)
@@ -277,22 +343,28 @@ static void lease_revoke(struct server *s, struct server_lease *lease)
     lease_free(s, lease);
 }
 
+/* Detaches the queues from their shard. Frees them too, unless ended waiters are still in them. */
 static void shard_waiters_free(struct server *s, struct shard_waiters *owner)
 {
     while (owner->leases.first != NULL)
         lease_free(s, CONTAINER_OF(owner->leases.first, struct server_lease, link));
-    if (owner->gs->shard != NULL) shard_set_staged_callback(owner->gs->shard, NULL, NULL);
-    owner->gs->route->waiter_queues = NULL;
+    if (owner->gs != NULL) {
+        if (owner->gs->shard != NULL) shard_set_staged_callback(owner->gs->shard, NULL, NULL);
+        owner->gs->route->waiter_queues = NULL;
+        owner->gs = NULL;
+    }
+    dlist_remove(&s->route->waiters.shards, &owner->link);
+    if (owner->ended.first != NULL) return;
     hmap_free(&owner->keys);
     hmap_free(&owner->by_demand);
-    dlist_remove(&s->route->waiters.shards, &owner->link);
     dlist_remove(&s->route->waiters.postponed_shards, &owner->postponed_link);
     mem_free(s->mem, owner, sizeof *owner);
 }
 
 static bool still_leads_in_term(const struct shard_waiters *owner)
 {
-    return group_state_is_leader(owner->gs) && shard_term(owner->gs->shard).v == owner->term.v;
+    return owner->gs != NULL && group_state_is_leader(owner->gs) &&
+           shard_term(owner->gs->shard).v == owner->term.v;
 }
 
 static struct shard_waiters *get_shard_waiters(struct server *s, struct group_state *gs)
@@ -388,11 +460,13 @@ static void notify_first_waiters(struct server *s, const struct waiter_queue *q,
                                  uint64_t n_available, struct buf *to_retry)
 {
     const struct group_state *gs = q->key->owner->gs;
-    uint64_t rank = 0;
+    uint64_t n_seen = 0;
 
     for (struct dlist_link *at = q->entries.first;
-         at != NULL && (rank < NOTIFIED_MAX || !q->demand.consumes); at = at->next, rank++) {
+         at != NULL && (n_seen < NOTIFIED_MAX || !q->demand.consumes); at = at->next) {
         struct waiter *w = waiter_of_queue_link(at);
+        if (w->lease == NULL) continue;
+        const uint64_t rank = n_seen++;
         if (w->waiting_request_serial != 0 &&
             hmap_find(&gs->route->wait_lists, w->waiting_request_serial) != NULL) {
             if (rank > 0 && rank < n_available) continue;
@@ -413,13 +487,14 @@ static struct blocking_context make_blocking_context(const struct server *s,
                                      waited};
 }
 
-/* Returns a shard whose changed keys were postponed and can be checked now, or NULL. */
+/* Returns a shard whose postponed work can continue now, or NULL. */
 static struct shard_waiters *find_resumable_shard(const struct server *s)
 {
     for (struct dlist_link *at = s->route->waiters.postponed_shards.first; at != NULL;
          at = at->next) {
         struct shard_waiters *owner = CONTAINER_OF(at, struct shard_waiters, postponed_link);
-        if (!still_leads_in_term(owner) || shard_has_uncommitted_view(owner->gs->shard))
+        if (owner->ended.first != NULL || !still_leads_in_term(owner) ||
+            shard_has_uncommitted_view(owner->gs->shard))
             return owner;
     }
     return NULL;
@@ -435,8 +510,15 @@ static bool resume_postponed_shard(struct server *s)
     struct shard_waiters *owner = find_resumable_shard(s);
 
     if (owner == NULL) return false;
+    if (owner->ended.first != NULL) {
+        leave_queues(s, owner, CONTAINER_OF(owner->ended.first, struct waiter, link),
+                     REMOVALS_PER_CALL);
+        if (owner->ended.first != NULL) return true;
+    }
     dlist_remove(&s->route->waiters.postponed_shards, &owner->postponed_link);
-    mark_all_keys_changed(owner);
+    if (owner->has_postponed_keys) mark_all_keys_changed(owner);
+    owner->has_postponed_keys = false;
+    if (owner->gs == NULL) shard_waiters_free(s, owner);
     return true;
 }
 
@@ -447,12 +529,13 @@ bool waiters_notify_next_key(struct server *s)
     if (changed->first == NULL) return resume_postponed_shard(s);
     struct awaited_key *key = CONTAINER_OF(changed->first, struct awaited_key, changed_link);
     struct group_state *gs = key->owner->gs;
+    dlist_remove(changed, &key->changed_link);
     if (!still_leads_in_term(key->owner)) {
         shard_waiters_free(s, key->owner);
         return true;
     }
-    dlist_remove(changed, &key->changed_link);
     if (!shard_has_uncommitted_view(gs->shard)) {
+        key->owner->has_postponed_keys = true;
         dlist_append(&s->route->waiters.postponed_shards, &key->owner->postponed_link);
         return true;
     }
@@ -490,7 +573,7 @@ bool waiters_allow_immediate_pop(const struct server *s, const struct group_stat
     const struct shard_waiters *owner = gs->route->waiter_queues;
     uint64_t n_available;
 
-    if (b->type == ITEM_STREAM || b->n_keys > UNCHECKED_KEYS_MAX || shard_is_leaderless(gs->shard))
+    if (b->type == ITEM_STREAM || b->n_keys > keys_per_step(s) || shard_is_leaderless(gs->shard))
         return false;
     const struct blocking_context context = make_blocking_context(s, gs, false);
     for (uint32_t i = 0; i < b->n_keys; i++) {
@@ -513,6 +596,7 @@ struct try_context {
     struct waiter *waiter;
     uint64_t ticket;
     uint8_t flags;
+    bool is_in_steps; /* The try adds `waiter` to its queues and searches the keys in steps. */
     struct blocking_call parsed;
     struct shard_request request;
     struct reply reply;
@@ -528,8 +612,18 @@ enum pop_order {
      * first. */
     POP_AFTER_OTHERS,
     POP_NOW,
-    POP_DEFERRED, /* A read of the keys was deferred (store/fetch.h). */
+    POP_DEFERRED,   /* A read of the keys was deferred (store/fetch.h). */
+    POP_UNFINISHED, /* The search needs another step. */
 };
+
+/* Lets the following steps of the search skip the waiter's `nth` key until that key changes. */
+static void remember_empty_key(struct waiter *w, uint32_t nth)
+{
+    struct waiter_queue_entry *e = &w->entries[nth];
+
+    w->is_empty[nth] = true;
+    if (e->queue != NULL) dlist_append(&e->queue->key->found_empty, &e->empty_link);
+}
 
 static enum pop_order check_pop_order(const struct server *s, const struct try_context *t,
                                       uint32_t *nth)
@@ -537,15 +631,20 @@ static enum pop_order check_pop_order(const struct server *s, const struct try_c
     const struct blocking_context context = make_blocking_context(s, t->gs,
                                                                   (t->flags & TRY_WAS_QUEUED) != 0);
     enum pop_order order = POP_NO_ELEMENT;
-    uint64_t n_available;
+    uint64_t n_available, n_empty = 0;
 
     *nth = 0;
     if ((t->parsed.command->flags & CF_WRITE) &&
         shard_has_request_id(t->gs->shard, t->request.request_id))
         return POP_NOW;
     for (; *nth < t->parsed.n_keys; ++*nth) {
+        if (t->is_in_steps && t->waiter->is_empty[*nth]) continue;
+        if (t->is_in_steps && (*nth == t->waiter->n_entries || n_empty == keys_per_step(s)))
+            return POP_UNFINISHED;
         const struct wait_condition d = blocking_wait_condition(&t->parsed, *nth);
         if (!try_count_servable(t->gs, &context, &d, &n_available)) return POP_DEFERRED;
+        if (n_available == 0 && t->is_in_steps) remember_empty_key(t->waiter, *nth);
+        n_empty += n_available == 0;
         if (n_available == 0) continue;
         if (n_available == BLOCKING_SERVE_ALL) return POP_NOW;
         const uint32_t rank = count_waiters_ahead(t->lease->owner, &d, t->waiter);
@@ -582,7 +681,6 @@ static enum shard_refusal execute_without_blocking(struct server *s, struct try_
  * ignores `nth` in the call that completes the command. */
 static enum shard_refusal serve_try(struct server *s, struct try_context *t, uint32_t nth)
 {
-    t->waiter = hmap_find(&t->lease->by_ticket, t->ticket);
     t->request.may_run_in_steps = true;
     return execute_without_blocking(s, t, nth);
 }
@@ -600,13 +698,11 @@ static void write_try_result(const struct server *s, const struct try_context *t
  * waits here, or the reply asks the client's server to send the command again. */
 static enum shard_refusal enqueue_waiter(struct server *s, struct try_context *t, bool has_element)
 {
-    const uint64_t bytes_per_key = 2 * (sizeof(struct waiter_queue) + sizeof(struct awaited_key));
-    struct waiter *w = t->waiter;
+    struct waiter *w = t->waiter != NULL ? t->waiter
+                                         : waiter_new(s, t->lease, t->ticket, &t->parsed);
 
-    if (w == NULL && t->parsed.n_keys > UNCHECKED_KEYS_MAX &&
-        !mem_has_space(s->mem, t->parsed.n_keys * bytes_per_key))
-        return SHARD_NO_MEMORY;
-    if (w == NULL) w = waiter_new(s, t->lease, t->ticket, &t->parsed);
+    if (w == NULL) return SHARD_NO_MEMORY;
+    join_queues(w, &t->parsed, UINT64_MAX);
     dlist_remove(&s->route->waiters.notified, &w->notified_link);
     w->waiting_request_serial = has_element && !(t->flags & TRY_PEEK_ONLY) ? t->request.ticket : 0;
     if (w->waiting_request_serial != 0) return SHARD_KEYS_LOCKED;
@@ -676,6 +772,32 @@ static void record_pop_usage(const struct try_context *t)
         usage_record(&usage, COMMAND_CLIENT_REQUEST, USAGE_REQUEST_ID);
 }
 
+/* Begins a step of a pop with many keys. Sets t->is_in_steps if the waiter can be created. */
+static void begin_search_step(struct server *s, struct try_context *t)
+{
+    if (t->waiter == NULL) t->waiter = waiter_new(s, t->lease, t->ticket, &t->parsed);
+    struct waiter *w = t->waiter;
+    if (w == NULL || w->n_keys != t->parsed.n_keys) return;
+    if (w->search_serial != t->request.ticket) {
+        memset(w->is_empty, 0, w->n_keys * sizeof *w->is_empty);
+        s->replica_budget.n_requests_split++;
+    }
+    w->search_serial = t->request.ticket;
+    w->search_iteration = s->stats.iterations;
+    dlist_remove(&s->route->waiters.notified, &w->notified_link);
+    join_queues(w, &t->parsed, keys_per_step(s));
+    t->is_in_steps = true;
+    /* Otherwise each step would first look for the same keys in the cache (shard/replica/fetch.h). */
+    t->request.fetch->count = FETCH_ROUNDS_MAX;
+}
+
+static enum shard_refusal await_next_step(struct server *s, const struct try_context *t)
+{
+    group_state_postpone_timeouts(s, t->gs);
+    group_state_schedule_retry(s, t->gs);
+    return SHARD_BUSY;
+}
+
 static enum shard_refusal evaluate_try(struct server *s, struct try_context *t)
 {
     struct shard *shard = t->gs->shard;
@@ -693,11 +815,14 @@ static enum shard_refusal evaluate_try(struct server *s, struct try_context *t)
         shard_reply_error(shard, &t->reply, error, NULL);
         return SHARD_ACCEPTED;
     }
-    t->waiter = hmap_find(&t->lease->by_ticket, t->ticket);
+    if (t->waiter == NULL && t->parsed.type != ITEM_STREAM) record_pop_usage(t);
+    if (t->parsed.is_pop && !in_paxos && t->parsed.n_keys > keys_per_step(s))
+        begin_search_step(s, t);
     const enum pop_order order = check_pop_order(s, t, &nth);
     if (order == POP_DEFERRED) return fetch_refuse_request(shard, &t->request);
-    if (t->waiter == NULL && t->parsed.type != ITEM_STREAM) record_pop_usage(t);
     if (order == POP_NOW && !(t->flags & TRY_PEEK_ONLY)) return serve_try(s, t, nth);
+    if (order == POP_UNFINISHED || (t->is_in_steps && t->waiter->n_entries < t->waiter->n_keys))
+        return await_next_step(s, t);
     if (order == POP_NO_ELEMENT && t->parsed.type == ITEM_STREAM && !(t->flags & TRY_WAS_QUEUED) &&
         (t->waiter == NULL || !(t->parsed.command->flags & CF_WRITE)))
         return enqueue_stream_reader(s, t);
@@ -759,6 +884,10 @@ enum shard_refusal evaluate_blocking_request(struct server *s, struct group_stat
         handle_lease_renewal(s, &t, r, d->watches->change.v);
         return SHARD_ACCEPTED;
     }
+    t.waiter = hmap_find(&t.lease->by_ticket, t.ticket);
+    if (t.waiter != NULL && t.waiter->search_serial == r->serial &&
+        t.waiter->search_iteration == s->stats.iterations)
+        return await_next_step(s, &t);
     t.request = request_to_shard_request(s, r);
     t.request.borrowed_block = t.request.arrays_block = NULL;
     t.request.fetch = &r->fetch;
@@ -823,4 +952,6 @@ void waiters_free(struct server *s)
     while (s->route->waiters.shards.first != NULL)
         shard_waiters_free(
             s, CONTAINER_OF(s->route->waiters.shards.first, struct shard_waiters, link));
+    while (resume_postponed_shard(s))
+        ;
 }

@@ -14,6 +14,10 @@
  * lease ends if the server does not respond to a notification or does not renew the lease. So a
  * lost message or a failed server blocks a queue for only a second.
  *
+ * A pop with many keys joins their queues and searches them in steps, while other requests continue.
+ * A change of a key makes the search check that key again, so the last step knows the state of all
+ * keys. The waiter also leaves its queues in steps, and is ignored there meanwhile.
+ *
  *   W1  A try pops from a key only if no other waiter is ahead of it in the key's queue.
  *   W2  A waiter sleeps only while its keys have no element for it, or are in the list
  *       of changed keys that are still to be checked (waiters.changed_keys), or their
@@ -70,7 +74,7 @@ void waiters_send_message(struct server *s, struct server_id to, struct group_id
 /* Handles MESSAGE_WAITER. Returns false if the message is malformed. */
 peer_message_fn waiters_on_message;
 /* Takes one key from the list of changed keys, and notifies the blocked commands for
- * which that key now has elements. Returns false if the list is empty. */
+ * which that key now has elements, or else does postponed work. Returns false if there is no work. */
 bool waiters_notify_next_key(struct server *s);
 /* Returns whether waiters_notify_next_key() has work. */
 bool waiters_have_keys_to_check(const struct server *s);

@@ -174,6 +174,20 @@ static const struct plan plans[] = {
         .n_marks = 3,
     },
     {
+        .name = "queues-steps",
+        .about = "job queues with so small a budget that a pop handles one key in each step, "
+                 "during kills and failovers",
+        .machines = 3, .shards = 1, .faults_ms = 10000, .queue_clients = true,
+        .multi_work_max = 2,
+        .net_min_us = 100, .net_max_us = 3000, .sync_min_us = 100, .sync_max_us = 3000,
+        .faults = {
+            {FAULT_KILL, 0, 2, 50, 3000, 0, 0}, {FAULT_DISCONNECT, 0, 2, 0, 0, 0, 0},
+            {FAULT_FAILOVER, 1, 3, 0, 0, 0, 0},
+        },
+        .marks = {MARK_jobs_popped, MARK_elections},
+        .n_marks = 2,
+    },
+    {
         .name = "queues-cut",
         .about = "job queues with delayed replies between servers: clients stay "
                  "connected, so only UNCERTAIN can explain a lost job",

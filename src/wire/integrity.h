@@ -66,7 +66,8 @@ struct integrity_status {
     uint64_t state;       /* An enum integrity_state. */
     uint64_t incarnation; /* Identifies the sender's process. */
     uint64_t is_leader;   /* 1 if the sender can run a comparison. */
-    /* 1 if the replica needs repair, but no repair is possible now. */
+    /* 1 if the replica needs repair, but no repair is possible now. With the state ABSENT, 1 if a
+     * MODE paxos replica cannot sweep a hash slot. */
     uint64_t is_blocked;
     uint64_t scrubs_started, scrubs_ended, comparisons_started, comparisons_ended;
     uint64_t outcome; /* The enum integrity_outcome of the last comparison that ended. */

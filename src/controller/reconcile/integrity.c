@@ -265,6 +265,8 @@ struct integrity_status integrity_execute_query(struct server *s, struct group_s
     if (query->comparisons > status->comparisons_started) tracker->wants_comparison = true;
     integrity_advance_checks(s, gs);
     status->state = integrity_local_state(s, gs);
+    /* A replica whose sweep has stalled (repair.c) cannot serve every hash slot. */
+    if (status->state == INTEGRITY_HEALTHY && status->is_blocked) status->state = INTEGRITY_ABSENT;
     status->incarnation = s->incarnation.v;
     status->is_leader = can_run_comparison(s, gs);
     status->corrupt_records = has_replica(gs)
@@ -300,6 +302,8 @@ static void handle_integrity_status(struct server *s, struct group_state *gs, st
     struct integrity_tracker *tracker = integrity_get_tracker(s, gs);
 
     record_peer_state(s, tracker, from, (enum integrity_state)status->state);
+    if (status->state == INTEGRITY_ABSENT && status->is_blocked)
+        tracker->stalled_until.ns = s->now.ns + integrity_reply_timeout_ns(s);
     if (from.v == tracker->repair_source.v) integrity_probe_update(&tracker->probe, status);
     survivors_on_integrity_status(gs, from, status);
     integrity_advance_checks(s, gs);

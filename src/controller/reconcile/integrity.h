@@ -83,6 +83,7 @@ struct integrity_tracker {
     struct server_id repair_source; /* The healthy replica that `probe` verifies, or 0. */
     struct integrity_scrub_probe probe;
     struct instant had_quorum_at; /* When enough healthy replicas were last reachable. */
+    struct instant stalled_until; /* Until then, another replica's sweep counts as stalled. */
     bool is_rebuilding;
 };
 

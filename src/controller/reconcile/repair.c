@@ -186,7 +186,8 @@ static bool can_replica_take_over(struct server *s, struct group_state *gs, stru
 
     if (IS_MUTANT(s->config.mutant, withdrawal_unverified)) return outage_may_send_request(s, id);
     if (usable_peer_state(s, gs, id) != INTEGRITY_HEALTHY) return false;
-    if (shard_has_capability(gs->shard, CAPABILITY_QUORUM_READS)) return true;
+    if (shard_has_capability(gs->shard, CAPABILITY_QUORUM_READS))
+        return s->now.ns >= gs->controller->integrity->stalled_until.ns;
     /* This corrupt replica cannot send some writes that no other replica has. Withdrawing it from
      * the shard could never finish, and would hide those writes. */
     if (shard_is_stranded(gs->shard)) return false;
@@ -383,6 +384,25 @@ static bool is_replaced_during_recovery(struct server *s, struct group_state *gs
     return has_healthy || s->now.ns < s->started.ns + integrity_reply_timeout_ns(s);
 }
 
+/* Returns whether the local MODE paxos replica cannot sweep the hash slots, and keeps trying.
+ *
+ * A replica sends no copy of a hash slot with a corrupt key. If that slot is corrupt on a majority,
+ * and this replica has missed a write to the slot, the withdrawal of that majority cannot end.
+ * This replica then reports that it is blocked, so the others cancel their withdrawal and serve the
+ * clients, who can overwrite the key. The repair resumes once a sweep completes. */
+static bool continue_stalled_sweep(struct server *s, struct group_state *gs,
+                                   const struct meta_shard *record)
+{
+    if (record == NULL || !shard_has_capability(gs->shard, CAPABILITY_JOINT_MEMBER_LISTS))
+        return false;
+    const uint64_t limit_ns = record->n_withdrawn > 1 ? integrity_reply_timeout_ns(s) : UINT64_MAX;
+    if (!shard_poll_stalled_sweep(gs->shard, s->now, limit_ns)) return false;
+    if (shard_is_sweeping_slots(gs->shard)) return true;
+    (void)shard_start_slot_sweep(gs->shard, record->slot_first, record->slot_last);
+    group_state_mark_dirty(s, gs);
+    return true;
+}
+
 /* ---- all modes ---- */
 
 static void set_replica_service(struct server *s, struct group_state *gs,
@@ -428,10 +448,12 @@ static void advance_withdrawal(struct server *s, struct group_state *gs, enum in
 
 void repair_advance(struct server *s, struct group_state *gs, enum integrity_state state)
 {
+    const struct meta_shard *record = meta_shard(&s->meta, gs->group);
     struct integrity_tracker *tracker = gs->controller->integrity;
 
     if (!integrity_needs_repair(state)) {
-        tracker->status.is_blocked = false;
+        tracker->status.is_blocked = state == INTEGRITY_HEALTHY &&
+                                     continue_stalled_sweep(s, gs, record);
         tracker->repair_source.v = 0;
         tracker->stuck_since.ns = 0;
         if (state == INTEGRITY_REBUILDING) continue_rebuild(s, gs);
@@ -440,9 +462,12 @@ void repair_advance(struct server *s, struct group_state *gs, enum integrity_sta
                 s, gs, is_replaced_during_recovery(s, gs) ? SERVICE_WITHHELD : SERVICE_LAST_RESORT);
             return;
         }
-        if (gs->shard == NULL || shard_service(gs->shard) == SERVICE_NORMAL) return;
+        const enum shard_service service = tracker->status.is_blocked && record->settled
+                                               ? SERVICE_WITHHELD
+                                               : SERVICE_NORMAL;
+        if (gs->shard == NULL || shard_service(gs->shard) == service) return;
         shard_await_snapshot(gs->shard, (struct server_id){0});
-        set_replica_service(s, gs, SERVICE_NORMAL);
+        set_replica_service(s, gs, service);
         return;
     }
     void (*const advance)(struct server *, struct group_state *, enum integrity_state) = BY_MODE(

@@ -97,6 +97,17 @@ bool paxos_count_conflict(struct paxos *p, const struct paxos_proposer *proposer
     return true;
 }
 
+/* Counts a FETCH that got no reply, up to `max`. A corrupt acceptor never replies, and may be the
+ * only one with the highest ballot. That state was not chosen, so a majority of the other acceptors
+ * can continue without it. */
+static void on_fetch_failed(struct paxos *p, struct paxos_proposer *proposer, uint32_t max)
+{
+    if (proposer->n_fetch_timeouts < max) proposer->n_fetch_timeouts++;
+    if (proposer->n_fetch_timeouts >= FETCH_TIMEOUTS_TO_EXCLUDE &&
+        paxos_is_quorum(p, paxos_connected_members(p) & ~member_bit(proposer->highest_member)))
+        proposer->excluded = member_bit(proposer->highest_member) & ~member_bit(p->self);
+}
+
 /* Stops proposing, because another server has a higher round. If that server is
  * reachable, this server waits for its turn. Otherwise it backs off for a random time
  * that doubles with each loss, so that the two do not keep preempting each other. */
@@ -107,6 +118,9 @@ static void on_preempted(struct paxos *p, struct paxos_slot *state)
                is_reachable = paxos_holder_is_reachable(p, state);
 
     if (!paxos_count_conflict(p, proposer) || is_reachable) state->n_losses = 0;
+    /* Waiting servers may always preempt a FETCH before its timeout. */
+    if (proposer->phase == PROPOSER_FETCHING)
+        on_fetch_failed(p, proposer, FETCH_TIMEOUTS_TO_EXCLUDE);
     paxos_in_doubt_begin(p, state);
     abandon_pending_writes(p, proposer);
     proposer->n_retries = proposer->n_redirects = 0;
@@ -728,12 +742,7 @@ static void on_proposer_timer(struct paxos *p, struct paxos_proposer *proposer)
         }
         /* The acceptor with the highest ballot may have failed, and a new Phase 1 can
          * complete without that acceptor. Or the state is large and needs more time. */
-        if (proposer->n_fetch_timeouts < FETCH_DOUBLINGS_MAX) proposer->n_fetch_timeouts++;
-        /* A corrupt acceptor may be the only one with the highest ballot. That state was not
-         * chosen, so a majority of the other acceptors can continue without it. */
-        if (proposer->n_fetch_timeouts >= FETCH_TIMEOUTS_TO_EXCLUDE &&
-            paxos_is_quorum(p, paxos_connected_members(p) & ~member_bit(proposer->highest_member)))
-            proposer->excluded = member_bit(proposer->highest_member) & ~member_bit(p->self);
+        on_fetch_failed(p, proposer, FETCH_DOUBLINGS_MAX);
         paxos_start_phase1(p, proposer->slot);
         return;
     case PROPOSER_OWNER:

@@ -28,7 +28,8 @@
 struct acceptor_sweep {
     /* A sweep writes once to every hash slot that has data. Sweeps are numbered as they start. */
     uint64_t last_started, last_completed;
-    bool active;
+    bool active, is_stalled;    /* See shard_poll_stalled_sweep(). */
+    struct instant progress_at; /* When a slot was last done. UINT64_MAX before the first step. */
     uint64_t epoch;
     uint32_t next_slot, last_slot, n_in_flight;
     enum { SWEEP_LOGS_EPOCH, SWEEP_TAKES_CENSUS, SWEEP_COPIES } phase;

@@ -5,7 +5,8 @@
  *
  * A corrupt key does not halt the acceptor, because a majority may need the acceptor for other keys
  * and for the membership change that repairs it. The acceptor still logs writes to that key. It
- * confirms no read of the key, and neither sends nor accepts a copy of the key's hash slot. */
+ * confirms no read of the key, and sends no copy of the key's hash slot. It accepts such a copy
+ * only if the copy has a value for the key. */
 #include "base/hash.h"
 #include "base/mutation.h"
 #include "crdt/array_insert.h"
@@ -536,13 +537,14 @@ static bool find_local_item(struct shard *s, const struct slot_item *k, struct i
 
 static bool is_any_value_missing(struct shard *s, const struct slot_list *list)
 {
+    const uint64_t failures = store_read_failure_count(s->store);
+    bool is_missing = false;
     struct item item;
 
-    for (uint32_t i = 0; i < list->n; i++)
-        if (!list->at[i].has_value &&
-            (!find_local_item(s, &list->at[i], &item) || !bytes_equal(item.meta, list->at[i].meta)))
-            return true;
-    return false;
+    for (uint32_t i = 0; i < list->n && !is_missing; i++)
+        is_missing = !list->at[i].has_value && (!find_local_item(s, &list->at[i], &item) ||
+                                                !bytes_equal(item.meta, list->at[i].meta));
+    return store_clear_failures_since(s->store, failures) || is_missing;
 }
 
 /* Deletes the items of a hash slot that are not in `list`, the sender's complete list for
@@ -588,6 +590,32 @@ static void install_changed_item(struct shard *s, const struct slot_item *k)
     shard_append_and_stage(s, &e, &e);
 }
 
+/* Begins the log entry for a copy of a hash slot, and deletes the corrupt keys that the copy
+ * replaces. Discards the entry and returns false if a corrupt item would remain. That item may be
+ * outdated, and the disk may return its original bytes later. */
+static bool begin_copy_entry(struct shard *s, const struct paxos_stamp *stamp,
+                             const struct slot_list *list)
+{
+    struct effect e = {.kind = EFFECT_DELETE, .flags = EFFECT_WAS_COLLECTION};
+    struct item item;
+
+    evaluation_begin_entry(s, s->wall);
+    acceptor_stamp_entry(s, stamp, false);
+    if (!has_corrupt_item(s, stamp->slot)) return true;
+    /* The read cache may still serve a corrupt key, so delete the readable keys too. */
+    for (uint32_t i = 0; i < list->n; i++) {
+        e.key = list->at[i].key;
+        if (list->at[i].has_value && !list->at[i].is_system &&
+            (store_find(s->store, e.key, &item) || !store_is_key_readable(s->store, e.key)))
+            shard_append_and_stage(s, &e, &e);
+    }
+    (void)store_clear_failures_since(s->store, s->eval.failures_before);
+    if (!has_corrupt_item(s, stamp->slot)) return true;
+    evaluation_discard_entry(s, s->wall);
+    s->acceptor->has_stamp = false;
+    return false;
+}
+
 static enum paxos_log_result install_slot_state(void *ctx, const struct paxos_stamp *stamp,
                                                 struct bytes state)
 {
@@ -598,12 +626,11 @@ static enum paxos_log_result install_slot_state(void *ctx, const struct paxos_st
 
     if (!acceptor_split_source_items(&state, &source_items)) return result;
     if (decode_item_list(mem_temporary(s->config.mem), state, stamp->slot, &list))
-        result = !can_log_remote_entry(s) || has_corrupt_item(s, stamp->slot) ? PAXOS_LOG_FULL
-                 : is_any_value_missing(s, &list) ? PAXOS_LOG_VALUE_MISSING
-                                                  : PAXOS_LOG_OK;
+        result = !can_log_remote_entry(s)            ? PAXOS_LOG_FULL
+                 : is_any_value_missing(s, &list)    ? PAXOS_LOG_VALUE_MISSING
+                 : begin_copy_entry(s, stamp, &list) ? PAXOS_LOG_OK
+                                                     : PAXOS_LOG_FULL;
     if (result == PAXOS_LOG_OK) {
-        evaluation_begin_entry(s, s->wall);
-        acceptor_stamp_entry(s, stamp, false);
         acceptor_install_source_items(s, source_items);
         delete_unlisted_items(s, stamp->slot, &list);
         for (uint32_t i = 0; i < list.n; i++)

@@ -101,6 +101,7 @@ void acceptor_sweep_on_iteration(struct shard *s)
     if (w->phase == SWEEP_TAKES_CENSUS) advance_census(s, w);
     for (uint32_t i = 0; i < w->n_in_flight; i++)
         if (!advance_slot(s, &w->in_flight[i])) w->in_flight[n_remaining++] = w->in_flight[i];
+    if (n_remaining < w->n_in_flight || w->progress_at.ns == UINT64_MAX) w->progress_at = s->now;
     w->n_in_flight = n_remaining;
     if (w->phase == SWEEP_LOGS_EPOCH && w->n_in_flight == 0) {
         w->phase = SWEEP_TAKES_CENSUS;
@@ -115,7 +116,7 @@ void acceptor_sweep_on_iteration(struct shard *s)
         if (occupied && !advance_slot(s, &b)) w->in_flight[w->n_in_flight++] = b;
     }
     if (w->n_in_flight > 0) return;
-    w->active = false;
+    w->active = w->is_stalled = false;
     w->last_completed = w->last_started;
 }
 
@@ -125,6 +126,7 @@ uint64_t shard_start_slot_sweep(struct shard *s, uint32_t first, uint32_t last)
 
     acceptor_sweep_cancel(s);
     w->active = true;
+    w->progress_at.ns = UINT64_MAX;
     w->epoch = paxos_epoch(s->acceptor->core);
     w->next_slot = IS_MUTANT(s->config.mutant, paxos_sweep) ? last + 1 : first;
     w->last_slot = last;
@@ -137,6 +139,15 @@ uint64_t shard_start_slot_sweep(struct shard *s, uint32_t first, uint32_t last)
 bool shard_is_slot_sweep_done(const struct shard *s, uint64_t sweep)
 {
     return s->acceptor->sweep.last_completed >= sweep;
+}
+
+bool shard_poll_stalled_sweep(struct shard *s, struct instant now, uint64_t limit_ns)
+{
+    struct acceptor_sweep *w = &s->acceptor->sweep;
+
+    w->is_stalled |= w->active && now.ns > w->progress_at.ns &&
+                     now.ns - w->progress_at.ns > limit_ns;
+    return w->is_stalled && !IS_MUTANT(s->config.mutant, stalled_sweep_ignored);
 }
 
 bool shard_is_sweeping_slots(const struct shard *s)

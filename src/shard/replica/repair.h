@@ -61,6 +61,10 @@ enum shard_service {
 void shard_set_service(struct shard *s, enum shard_service service);
 enum shard_service shard_service(const struct shard *s);
 
+/* Marks this MODE paxos replica as stalled if its sweep has finished no hash slot for `limit_ns`.
+ * Returns whether the replica is stalled. The mark stays until a sweep completes. */
+bool shard_poll_stalled_sweep(struct shard *s, struct instant now, uint64_t limit_ns);
+
 /* Calls raft_restore_lost_entry(). */
 MUST_USE bool shard_restore_lost_entry(struct shard *s, struct log_index index, struct term term);
 /* Calls raft_take_orphans(). The caller must call shard_drop_orphans() next. */

@@ -9,7 +9,9 @@
  *   RP3  After the faults, KEYSPACE CHECK ends with all replicas healthy, and every acknowledged
  *        write can be read.
  *   RP4  If all replicas have the same corrupt record, no replica is removed, and the other keys
- *        can be read.
+ *        can be read. The same holds in MODE paxos if a majority has the corrupt record, and a
+ *        higher ballot for its hash slot than the intact replica. Overwriting the key must then end
+ *        the repair.
  *   RP6  A replica whose records are intact never needs repair. Unless its server has restarted
  *        since the corruption, each of its checkpoints has the right key count.
  *
@@ -20,15 +22,20 @@
  * In workload_halted_member, a second MODE paxos replica halts as soon as the corrupt replica has
  * left the shard. The two remaining members then have no working majority.
  *
+ * In workload_corrupt_majority, a record is corrupt on all MODE paxos replicas but one. That
+ * replica may be partitioned, while the clients increment a counter in the record's hash slot.
+ *
  * In workload_hidden_keys, two records disappear from the leader's storage engine. The clients
  * write one of the keys again, which the leader then logs as new.
  *
  * In workload_survivor, a client lowers REPLICAS to 1. The remaining replica then gets a corrupt
  * record, which no client reads until the end. */
 #include <stdio.h>
+#include <stdlib.h>
 
 #include "context/context.h"
 #include "data/backup_format.h"
+#include "shard/paxos/acceptor.h"
 #include "shard/replica/corruption.h"
 #include "shard/replica/repair.h"
 #include "sim/exemption.h"
@@ -45,13 +52,15 @@ enum corruption_kind {
     CORRUPTION_ALL,
     CORRUPTION_SOLE_COPY,
     CORRUPTION_AND_HALT,
+    CORRUPTION_MAJORITY,
     CORRUPTION_HIDE,
     CORRUPTION_SURVIVOR,
 };
 
 struct pending_request {
-    enum { REQUEST_SET, REQUEST_GET, REQUEST_CHECK, REQUEST_ALTER } kind;
+    enum { REQUEST_SET, REQUEST_GET, REQUEST_CHECK, REQUEST_ALTER, REQUEST_INCR } kind;
     uint32_t key;
+    int64_t counter; /* The counter's highest acknowledged value when the request was sent. */
     bool may_be_wrong;
 };
 
@@ -59,10 +68,12 @@ struct repairs_state {
     enum corruption_kind kind;
     bool acked[KEYS_MAX];
     uint32_t n_keys, n_corruptions;
-    uint32_t victim, corrupt_key;
-    bool was_partitioned, is_partitioned; /* Only with CORRUPTION_SOLE_COPY. */
-    bool has_halted;                      /* Only with CORRUPTION_AND_HALT. */
-    bool has_altered;                     /* Only with CORRUPTION_SURVIVOR. */
+    uint32_t victim, corrupt_key; /* With CORRUPTION_MAJORITY, `victim` is the intact replica. */
+    int64_t counter;              /* Only with CORRUPTION_MAJORITY. */
+    bool must_overwrite, has_overwritten; /* The second case of rule RP4. */
+    bool was_partitioned, is_partitioned;
+    bool has_halted;  /* Only with CORRUPTION_AND_HALT. */
+    bool has_altered; /* Only with CORRUPTION_SURVIVOR. */
     uint64_t check_at_ns;
     bool is_divergence_saved; /* The corrupted replica has recorded on disk that it has diverged. */
     bool was_unhealthy[PLAN_MACHINES_MAX];
@@ -156,6 +167,33 @@ static bool is_key_lost(struct world *w, const struct repairs_state *r)
     return true;
 }
 
+/* Returns whether the corrupted key is intact on only one MODE paxos replica, which has a lower
+ * ballot for the hash slot than all others. The intact record may then be outdated. */
+static bool is_key_in_doubt(struct world *w, const struct repairs_state *r)
+{
+    struct ballot ballots[PLAN_MACHINES_MAX];
+    uint32_t intact = 0, n_intact = 0, n_ahead = 0;
+    struct stored_record s;
+    char text[TEXT_MAX];
+
+    if ((r->kind != CORRUPTION_ALL && r->kind != CORRUPTION_MAJORITY) || r->n_corruptions == 0)
+        return false;
+    for (uint32_t i = 0; i < w->plan->machines; i++) {
+        const struct shard *shard = machine_find_replica(&w->machines[i],
+                                                         world_group_under_test(w));
+        if (shard == NULL || shard->acceptor == NULL) return false;
+        ballots[i] = paxos_accepted_ballot(shard->acceptor->core,
+                                           key_slot(format_key_text(r->corrupt_key, text)));
+        if (!find_stored_record(w, &w->machines[i], r->corrupt_key, &s) || is_record_corrupt(&s))
+            continue;
+        intact = i;
+        n_intact++;
+    }
+    for (uint32_t i = 0; i < w->plan->machines; i++)
+        n_ahead += ballot_compare(ballots[i], ballots[intact]) > 0;
+    return n_intact == 1 && n_ahead == w->plan->machines - 1;
+}
+
 static void hide_record(struct world *w, const struct machine *m, uint32_t key)
 {
     struct stored_record s = {.job = {.run = run_remove_record_job, .writes = true}};
@@ -238,7 +276,7 @@ static void corrupt_random_key(struct workload_client *c, struct repairs_state *
     r->is_divergence_saved = false;
     r->n_corruptions += r->kind >= CORRUPTION_SOLE_COPY ? CORRUPTIONS_MAX : 1;
     for (uint32_t i = 0; i < w->plan->machines; i++)
-        if (i == r->victim || r->kind == CORRUPTION_ALL)
+        if ((i == r->victim) != (r->kind == CORRUPTION_MAJORITY) || r->kind == CORRUPTION_ALL)
             corrupt_record(w, &w->machines[i], key, r->kind);
 }
 
@@ -287,7 +325,7 @@ static void send_get(struct workload_client *c, struct repairs_state *r, uint32_
 {
     char text[TEXT_MAX];
 
-    r->pending[c->index] = (struct pending_request){REQUEST_GET, key,
+    r->pending[c->index] = (struct pending_request){REQUEST_GET, key, 0,
                                                     r->kind == CORRUPTION_DIVERGE &&
                                                         !r->is_divergence_saved && !r->is_checked};
     workload_send(c, "GET %s", (const char *)format_key_text(key, text).at);
@@ -300,9 +338,27 @@ static void send_keyspace_check(struct workload_client *c, struct repairs_state 
     c->may_block = !c->run->is_finishing;
 }
 
+static void send_set(struct workload_client *c, struct repairs_state *r, uint32_t key)
+{
+    char text[TEXT_MAX];
+
+    r->pending[c->index] = (struct pending_request){.kind = REQUEST_SET, .key = key};
+    (void)format_key_text(key, text);
+    workload_send(c, "SET %s %s", text, text);
+}
+
+/* Increments a counter in the hash slot of the corrupted key. */
+static void send_incr(struct workload_client *c, struct repairs_state *r)
+{
+    char text[TEXT_MAX];
+
+    r->pending[c->index] = (struct pending_request){.kind = REQUEST_INCR, .counter = r->counter};
+    workload_send(c, "INCR own:{%s}", (const char *)format_key_text(r->corrupt_key, text).at);
+}
+
 static void send_final_request(struct workload_client *c, struct repairs_state *r)
 {
-    const bool is_lost = r->kind == CORRUPTION_ALL;
+    const bool is_lost = (r->kind == CORRUPTION_ALL && !r->has_overwritten) || r->must_overwrite;
 
     while (r->n_verified < r->n_keys &&
            (!r->acked[r->n_verified] || (is_lost && r->n_verified == r->corrupt_key)))
@@ -311,18 +367,13 @@ static void send_final_request(struct workload_client *c, struct repairs_state *
         if (c->index == 0) send_keyspace_check(c, r);
     } else if (r->n_verified < r->n_keys) {
         send_get(c, r, r->n_verified);
+    } else if (r->must_overwrite) {
+        if (c->index == 0) send_set(c, r, r->corrupt_key);
+    } else if (r->kind == CORRUPTION_MAJORITY && r->n_corruptions > 0) {
+        send_incr(c, r);
     } else {
         c->run->is_done = true;
     }
-}
-
-static void send_set(struct workload_client *c, struct repairs_state *r, uint32_t key)
-{
-    char text[TEXT_MAX];
-
-    r->pending[c->index] = (struct pending_request){REQUEST_SET, key, false};
-    (void)format_key_text(key, text);
-    workload_send(c, "SET %s %s", text, text);
 }
 
 static void send_survivor_request(struct workload_client *c, struct repairs_state *r)
@@ -359,6 +410,8 @@ static void send_next_request(struct workload_client *c)
     } else if (r->corrupt_key != NO_KEY && prng_chance(&c->prng, 500)) {
         if (r->kind == CORRUPTION_HIDE)
             send_set(c, r, r->corrupt_key + 1);
+        else if (r->kind == CORRUPTION_MAJORITY && prng_chance(&c->prng, 700))
+            send_incr(c, r);
         else
             send_get(c, r, r->corrupt_key);
     } else {
@@ -387,13 +440,26 @@ static void on_reply(struct workload_client *c, enum op_outcome outcome, struct 
         r->acked[request->key] = true;
         w->report.marks[MARK_sole_replica_writes] += r->is_partitioned &&
                                                      c->conn.target == r->victim;
+        if (r->must_overwrite && request->key == r->corrupt_key) {
+            r->has_overwritten = true;
+            r->must_overwrite = r->is_checked = false;
+            r->n_verified = 0;
+        }
+    } else if (request->kind == REQUEST_INCR) {
+        const int64_t value = strtoll((const char *)reply.at + 1, NULL, 10);
+        if (value <= request->counter) world_fail(w, "an acknowledged INCR was lost (RP1)");
+        if (value > r->counter) r->counter = value;
+        c->run->is_done |= r->is_checked && !r->must_overwrite && r->n_verified == r->n_keys;
     } else if (request->kind == REQUEST_CHECK) {
         const bool is_lost = is_key_lost(w, r);
         const bool is_alone = r->kind == CORRUPTION_SURVIVOR && r->has_altered;
         w->report.marks[MARK_data_checks]++;
+        r->must_overwrite = c->run->is_finishing && !r->has_overwritten && is_key_in_doubt(w, r) &&
+                            count_occurrences(reply, "\nunrepaired\r") == w->plan->machines - 1;
         r->is_checked = c->run->is_finishing && (is_lost || !is_still_corrupt(w, r)) &&
                         count_occurrences(reply, is_lost ? "\nunrepaired\r" : "\nhealthy\r") ==
                             (is_alone ? 1 : w->plan->machines);
+        r->is_checked |= r->must_overwrite;
     } else if (count_occurrences(reply, (const char *)format_key_text(request->key, text).at) ==
                1) {
         r->n_verified += r->is_checked && request->key == r->n_verified;
@@ -422,16 +488,13 @@ static void end_partition(void *ctx, uint64_t unused, uint64_t unused_too)
     set_partition(run->world, run->state, false);
 }
 
-/* Partitions the corrupt replica's machine as soon as the server of machine `m` knows that the
- * replica is withdrawn from the shard. */
-static void partition_withdrawn_replica(struct workload_run *run, const struct machine *m)
+/* Partitions the victim's machine, once in a run. */
+static void partition_victim(struct workload_run *run)
 {
     struct repairs_state *r = run->state;
     struct world *w = run->world;
 
-    if (r->was_partitioned || run->is_finishing ||
-        meta_shard(&m->process->server->meta, world_group_under_test(w))->n_withdrawn == 0)
-        return;
+    if (r->was_partitioned || run->is_finishing) return;
     world_log(w, "partitioning %s", w->machines[r->victim].name);
     r->was_partitioned = true;
     set_partition(w, r, true);
@@ -500,7 +563,11 @@ static void inspect_server(struct workload_run *run, const struct machine *m)
     const enum integrity_state state = shard_integrity(shard);
     w->report.marks[MARK_data_repairs] += r->was_unhealthy[m->index] && state == INTEGRITY_HEALTHY;
     r->was_unhealthy[m->index] = state != INTEGRITY_HEALTHY;
-    if (r->kind == CORRUPTION_SOLE_COPY) partition_withdrawn_replica(run, m);
+    if (r->kind == CORRUPTION_SOLE_COPY &&
+        meta_shard(&m->process->server->meta, world_group_under_test(w))->n_withdrawn > 0)
+        partition_victim(run);
+    if (r->kind == CORRUPTION_MAJORITY && r->n_corruptions > 0 && r->corrupt_key % 2 == 0)
+        partition_victim(run);
     if (r->kind == CORRUPTION_AND_HALT) halt_one_of_two_members(run, m, shard);
     if (r->kind == CORRUPTION_SURVIVOR) corrupt_surviving_replica(w, r, m);
     if (m->index != r->victim) {
@@ -525,13 +592,14 @@ static void init_workload(struct workload_run *run)
     const struct workload *workload = run->workload;
 
     r->corrupt_key = NO_KEY;
-    r->kind = workload == &workload_divergence      ? CORRUPTION_DIVERGE
-              : workload == &workload_total_loss    ? CORRUPTION_ALL
-              : workload == &workload_sole_copy     ? CORRUPTION_SOLE_COPY
-              : workload == &workload_halted_member ? CORRUPTION_AND_HALT
-              : workload == &workload_hidden_keys   ? CORRUPTION_HIDE
-              : workload == &workload_survivor      ? CORRUPTION_SURVIVOR
-                                                    : CORRUPTION_FLIP;
+    r->kind = workload == &workload_divergence         ? CORRUPTION_DIVERGE
+              : workload == &workload_total_loss       ? CORRUPTION_ALL
+              : workload == &workload_sole_copy        ? CORRUPTION_SOLE_COPY
+              : workload == &workload_halted_member    ? CORRUPTION_AND_HALT
+              : workload == &workload_corrupt_majority ? CORRUPTION_MAJORITY
+              : workload == &workload_hidden_keys      ? CORRUPTION_HIDE
+              : workload == &workload_survivor         ? CORRUPTION_SURVIVOR
+                                                       : CORRUPTION_FLIP;
 }
 
 #define REPAIR_WORKLOAD                                                                            \
@@ -546,5 +614,6 @@ const struct workload workload_divergence = REPAIR_WORKLOAD;
 const struct workload workload_total_loss = REPAIR_WORKLOAD;
 const struct workload workload_sole_copy = REPAIR_WORKLOAD;
 const struct workload workload_halted_member = REPAIR_WORKLOAD;
+const struct workload workload_corrupt_majority = REPAIR_WORKLOAD;
 const struct workload workload_hidden_keys = REPAIR_WORKLOAD;
 const struct workload workload_survivor = REPAIR_WORKLOAD;

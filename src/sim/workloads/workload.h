@@ -120,6 +120,7 @@ extern const struct workload workload_corruption, workload_divergence, workload_
     workload_sole_copy;
 /* Tests the repair of a MODE paxos replica that has halted. See repairs.c. */
 extern const struct workload workload_halted_member;
+extern const struct workload workload_corrupt_majority;
 /* These test a leader that has lost records, and corruption of the replica that remains when
  * REPLICAS is lowered to 1. See repairs.c. */
 extern const struct workload workload_hidden_keys, workload_survivor;

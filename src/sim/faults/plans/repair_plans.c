@@ -115,6 +115,17 @@ static const struct plan plans[] = {
         .policies = {"MODE paxos"},
     },
     {
+        .name = "repair-majority",
+        .about = "the same record is corrupt on two of three MODE paxos replicas",
+        .no_feed_reader = "no replica can supply a snapshot",
+        .machines = 3, .shards = 1, .faults_ms = 8000, .traits = PLAN_LONG_LOGS,
+        .net_min_us = 100, .net_max_us = 6000, .sync_min_us = 100, .sync_max_us = 5000,
+        .faults = {{FAULT_KILL, 0, 3, 10, 800, 0, 0}, {FAULT_DISCONNECT, 0, 3, 0, 0, 0, 0}},
+        .workload = &workload_corrupt_majority,
+        .marks = {MARK_bit_flips, MARK_data_checks}, .n_marks = 2,
+        .policies = {"MODE paxos"},
+    },
+    {
         .name = "repair-none",
         .about = "the same record is corrupt on all replicas",
         .no_feed_reader = "no replica can supply a snapshot",

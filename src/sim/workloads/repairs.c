@@ -234,6 +234,9 @@ static bool may_corrupt_key(struct world *w, const struct repairs_state *r, uint
                                                          world_group_under_test(w));
         if (shard != NULL && shard_integrity(shard) != INTEGRITY_HEALTHY) return false;
         if (!find_stored_record(w, &w->machines[i], key, &s)) return false;
+        if (r->kind == CORRUPTION_ALL &&
+            find_stored_record(w, &w->machines[i], r->corrupt_key, &s) && is_record_corrupt(&s))
+            return false;
     }
     return true;
 }

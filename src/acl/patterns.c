@@ -52,12 +52,7 @@ void pattern_set_add(struct pattern_set *set, struct mem *mem, struct bytes text
     while (stars_end < text.len && text.at[stars_end] == '*')
         stars_end++;
 
-    if (set->n == set->cap) {
-        const uint32_t cap = set->cap > 0 ? 2 * set->cap : 1;
-        set->patterns = mem_resize(mem, set->patterns, set->cap * sizeof *set->patterns,
-                                   cap * sizeof *set->patterns);
-        set->cap = cap;
-    }
+    MEM_RESERVE_ELEMENT(mem, set->patterns, set->n, set->cap, 1);
     set->patterns[set->n++] = (struct acl_pattern){
         .text = {copy, text.len},
         .prefix_len = (uint32_t)prefix,

@@ -56,12 +56,7 @@ void heap_set(struct heap *h, struct heap_node *node, uint64_t key)
 {
     if (node->position == 0) {
         check(h->count < UINT32_MAX / 4);
-        if (h->count == h->cap) {
-            const uint32_t cap = h->cap > 0 ? h->cap * 2 : HEAP_CAP_MIN;
-            h->nodes = mem_resize(h->mem, h->nodes, h->cap * sizeof *h->nodes,
-                                  cap * sizeof *h->nodes);
-            h->cap = cap;
-        }
+        MEM_RESERVE_ELEMENT(h->mem, h->nodes, h->count, h->cap, HEAP_CAP_MIN);
         node->position = ++h->count;
     } else {
         check(node->position <= h->count);

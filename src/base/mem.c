@@ -38,6 +38,25 @@ void *mem_alloc_zeroed(struct mem *mem, size_t size)
     return ptr;
 }
 
+void *mem_grow_array(struct mem *mem, void *array, size_t element_bytes, uint32_t *cap,
+                     uint32_t cap_min)
+{
+    const size_t old_cap = *cap;
+
+    check(old_cap <= UINT32_MAX / 2);
+    *cap = old_cap > 0 ? 2 * *cap : cap_min;
+    return mem_resize(mem, array, old_cap * element_bytes, *cap * element_bytes);
+}
+
+void *mem_grow_ring(struct mem *mem, void *ring, size_t element_bytes, uint32_t *cap,
+                    uint32_t cap_min, uint32_t head)
+{
+    uint8_t *grown = mem_grow_array(mem, ring, element_bytes, cap, cap_min);
+
+    memcpy(grown + *cap / 2 * element_bytes, grown, head * element_bytes);
+    return grown;
+}
+
 void mem_free(struct mem *mem, void *old, size_t size)
 {
     check((old == NULL) == (size == 0));

@@ -56,6 +56,17 @@ void *mem_alloc_zeroed(struct mem *mem, size_t size);
 /* Resizes an allocation like realloc() and returns the new address, or NULL if `size_new`
  * is 0. */
 void *mem_resize(struct mem *mem, void *old, size_t size_old, size_t size_new);
+/* Doubles the capacity *cap of an array, or sets it to `cap_min` if it is 0. Returns the array's
+ * new address. */
+void *mem_grow_array(struct mem *mem, void *array, size_t element_bytes, uint32_t *cap,
+                     uint32_t cap_min);
+/* Makes space for one more element in `array`, which has `n` elements and the capacity `cap`. */
+#define MEM_RESERVE_ELEMENT(mem, array, n, cap, cap_min)                                           \
+    ((void)((n) == (cap) &&                                                                        \
+            ((array) = mem_grow_array(mem, array, sizeof *(array), &(cap), cap_min))))
+/* Grows a full ring buffer like mem_grow_array(). The first element stays at the index `head`. */
+void *mem_grow_ring(struct mem *mem, void *ring, size_t element_bytes, uint32_t *cap,
+                    uint32_t cap_min, uint32_t head);
 /* Frees an allocation of `size` bytes. Accepts NULL with size 0. */
 void mem_free(struct mem *mem, void *old, size_t size);
 /* Returns the soft limit in bytes, or 0 if there is no limit. */

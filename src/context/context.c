@@ -28,12 +28,7 @@ static struct action_list *current_action_list(struct server *s)
 struct server_action *server_add_action(struct server *s, enum server_action_kind kind)
 {
     struct action_list *list = current_action_list(s);
-    if (list->n == list->cap) {
-        const uint32_t cap = list->cap == 0 ? 64 : list->cap * 2;
-        list->at = mem_resize(s->mem, list->at, list->cap * sizeof *list->at,
-                              cap * sizeof *list->at);
-        list->cap = cap;
-    }
+    MEM_RESERVE_ELEMENT(s->mem, list->at, list->n, list->cap, 64);
     struct server_action *a = &list->at[list->n++];
     *a = (struct server_action){.kind = kind};
     return a;

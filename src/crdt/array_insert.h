@@ -13,11 +13,7 @@
 static inline void *array_insert_gap(struct mem *mem, void *at, uint32_t *n, uint32_t *cap,
                                      uint32_t i, size_t size)
 {
-    if (*n == *cap) {
-        const uint32_t new_cap = *cap > 0 ? *cap * 2 : 4;
-        at = mem_resize(mem, at, *cap * size, new_cap * size);
-        *cap = new_cap;
-    }
+    if (*n == *cap) at = mem_grow_array(mem, at, size, cap, 4);
     uint8_t *gap = (uint8_t *)at + i * size;
     if (i < *n) memmove(gap + size, gap, (*n - i) * size);
     (*n)++;

@@ -28,15 +28,6 @@ void manifest_free(struct manifest *m)
     *m = manifest_new(m->mem);
 }
 
-/* Returns `array`, enlarged if its `n` items fill its capacity *cap. */
-static void *reserve_item(struct mem *mem, void *array, size_t item_bytes, uint32_t n,
-                          uint32_t *cap)
-{
-    if (n < *cap) return array;
-    *cap = n == 0 ? 8 : n * 2;
-    return mem_resize(mem, array, n * item_bytes, *cap * item_bytes);
-}
-
 static char *copy_to_c_string(struct manifest *m, struct bytes text)
 {
     char *copy = mem_alloc_zeroed(m->mem, text.len + 1);
@@ -54,8 +45,7 @@ void manifest_set_policy(struct manifest *m, struct manifest_keyspace_entry *k, 
 struct manifest_keyspace_entry *manifest_add_keyspace(struct manifest *m, struct bytes name,
                                                       struct bytes policy)
 {
-    m->keyspaces = reserve_item(m->mem, m->keyspaces, sizeof *m->keyspaces, m->n_keyspaces,
-                                &m->keyspaces_cap);
+    MEM_RESERVE_ELEMENT(m->mem, m->keyspaces, m->n_keyspaces, m->keyspaces_cap, 8);
     struct manifest_keyspace_entry *k = &m->keyspaces[m->n_keyspaces++];
     *k = (struct manifest_keyspace_entry){.policy = copy_to_c_string(m, policy)};
     memcpy(k->name, name.at, name.len);
@@ -64,7 +54,7 @@ struct manifest_keyspace_entry *manifest_add_keyspace(struct manifest *m, struct
 
 struct manifest_shard *manifest_add_shard(struct manifest *m)
 {
-    m->shards = reserve_item(m->mem, m->shards, sizeof *m->shards, m->n_shards, &m->shards_cap);
+    MEM_RESERVE_ELEMENT(m->mem, m->shards, m->n_shards, m->shards_cap, 8);
     struct manifest_shard *s = &m->shards[m->n_shards++];
     *s = (struct manifest_shard){0};
     return s;

@@ -69,11 +69,7 @@ static enum resp_result finish_command(struct resp_parser *p, struct resp_parsed
  * 16 MB. */
 static void add_arg(struct resp_parser *p, size_t offset, size_t len)
 {
-    if (UNLIKELY(p->n_args == p->args_cap)) {
-        const uint32_t cap = p->args_cap > 0 ? p->args_cap * 2 : ARGS_CAP_MIN;
-        p->args = mem_resize(p->mem, p->args, p->args_cap * sizeof *p->args, cap * sizeof *p->args);
-        p->args_cap = cap;
-    }
+    MEM_RESERVE_ELEMENT(p->mem, p->args, p->n_args, p->args_cap, ARGS_CAP_MIN);
     p->args[p->n_args++] = (struct bytes){(const uint8_t *)(uintptr_t)offset, len};
 }
 

@@ -19,12 +19,7 @@ struct client_position *client_ensure_position(struct client_ctx *c, struct grou
     struct client_position *p = client_find_position(c, group);
 
     if (p != NULL) return p;
-    if (c->n_positions == c->positions_cap) {
-        const uint32_t cap = c->positions_cap == 0 ? 4 : c->positions_cap * 2;
-        c->positions = mem_resize(mem, c->positions, c->positions_cap * sizeof *c->positions,
-                                  cap * sizeof *c->positions);
-        c->positions_cap = cap;
-    }
+    MEM_RESERVE_ELEMENT(mem, c->positions, c->n_positions, c->positions_cap, 4);
     p = &c->positions[c->n_positions++];
     *p = (struct client_position){.group = group};
     return p;

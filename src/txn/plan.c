@@ -204,11 +204,7 @@ static struct plan_part *get_or_add_part(struct txn_plan *p, struct bytes key)
         p->failure = ERROR_TXN_SHARDS;
         return NULL;
     }
-    if (p->n_parts == p->parts_cap) {
-        p->parts_cap = 2 * p->n_parts + 2;
-        p->parts = mem_resize(p->server->mem, p->parts, p->n_parts * sizeof *p->parts,
-                              p->parts_cap * sizeof *p->parts);
-    }
+    MEM_RESERVE_ELEMENT(p->server->mem, p->parts, p->n_parts, p->parts_cap, 2);
     hmap_put(&p->by_group, shard->group.v, (void *)((uintptr_t)p->n_parts + 1));
     p->parts[p->n_parts++] = (struct plan_part){
         .group = shard->group,

@@ -119,12 +119,7 @@ void paxos_in_doubt_record_base(struct paxos *p, const struct paxos_slot *state,
     struct paxos_in_doubt *d = state->in_doubt;
 
     if (d == NULL || round <= d->round || base.round >= round || d->n_bases == BASES_MAX) return;
-    if (d->n_bases == d->bases_cap) {
-        const uint32_t cap = d->bases_cap == 0 ? 4 : 2 * d->bases_cap;
-        d->bases = mem_resize(p->mem, d->bases, d->bases_cap * sizeof *d->bases,
-                              cap * sizeof *d->bases);
-        d->bases_cap = cap;
-    }
+    MEM_RESERVE_ELEMENT(p->mem, d->bases, d->n_bases, d->bases_cap, 4);
     uint32_t at = d->n_bases++;
     for (; at > 0 && d->bases[at - 1].round > round; at--)
         d->bases[at] = d->bases[at - 1];

@@ -153,11 +153,7 @@ static void finish_batch(struct paxos *p, uint32_t to, struct external_section e
 {
     struct paxos_member *m = &p->members[to];
 
-    if (p->n_msgs == p->msgs_cap) {
-        const uint32_t cap = p->msgs_cap == 0 ? 8 : 2 * p->msgs_cap;
-        p->msgs = mem_resize(p->mem, p->msgs, p->msgs_cap * sizeof *p->msgs, cap * sizeof *p->msgs);
-        p->msgs_cap = cap;
-    }
+    MEM_RESERVE_ELEMENT(p->mem, p->msgs, p->n_msgs, p->msgs_cap, 8);
     external.insert_offset = m->msg_buf.len - m->batched_bytes;
     /* The buffer may still be reallocated, so store an offset for now. paxos_collect_messages()
      * turns the offset into a pointer. */
@@ -195,13 +191,8 @@ void paxos_send_accept(struct paxos *p, uint32_t to, uint32_t slot, struct bytes
 
 void paxos_reply_when_durable(struct paxos *p, const struct paxos_pending_reply *h)
 {
-    if (p->n_pending_replies == p->pending_replies_cap) {
-        const uint32_t cap = p->pending_replies_cap == 0 ? 16 : 2 * p->pending_replies_cap;
-        p->pending_replies = mem_resize(p->mem, p->pending_replies,
-                                        p->pending_replies_cap * sizeof *p->pending_replies,
-                                        cap * sizeof *p->pending_replies);
-        p->pending_replies_cap = cap;
-    }
+    MEM_RESERVE_ELEMENT(p->mem, p->pending_replies, p->n_pending_replies, p->pending_replies_cap,
+                        16);
     p->pending_replies[p->n_pending_replies++] = *h;
 }
 

@@ -314,16 +314,9 @@ void paxos_on_peer_disconnected(struct paxos *p, struct server_id peer)
 
 static void append_unsynced_entry(struct paxos *p, const struct paxos_unsynced_entry *f)
 {
-    if (p->n_unsynced == p->unsynced_cap) {
-        const uint32_t cap = p->unsynced_cap == 0 ? 16 : 2 * p->unsynced_cap;
-        struct paxos_unsynced_entry *ring = mem_alloc(p->mem, cap * sizeof *ring);
-        for (uint32_t i = 0; i < p->n_unsynced; i++)
-            ring[i] = p->unsynced[(p->unsynced_head + i) % p->unsynced_cap];
-        mem_free(p->mem, p->unsynced, p->unsynced_cap * sizeof *ring);
-        p->unsynced = ring;
-        p->unsynced_cap = cap;
-        p->unsynced_head = 0;
-    }
+    if (p->n_unsynced == p->unsynced_cap)
+        p->unsynced = mem_grow_ring(p->mem, p->unsynced, sizeof *f, &p->unsynced_cap, 16,
+                                    p->unsynced_head);
     p->unsynced[(p->unsynced_head + p->n_unsynced++) % p->unsynced_cap] = *f;
 }
 

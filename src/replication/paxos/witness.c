@@ -84,11 +84,7 @@ static struct compared_slot *ensure_slot(struct paxos *p, struct paxos_compariso
     struct compared_slot *s = find_slot(c, number);
 
     if (s != NULL) return s;
-    if (c->n_slots == c->slots_cap) {
-        const uint32_t cap = c->slots_cap == 0 ? 16 : 2 * c->slots_cap;
-        c->slots = mem_resize(p->mem, c->slots, c->slots_cap * sizeof *s, cap * sizeof *s);
-        c->slots_cap = cap;
-    }
+    MEM_RESERVE_ELEMENT(p->mem, c->slots, c->n_slots, c->slots_cap, 16);
     c->slots[c->n_slots++] = (struct compared_slot){.number = number};
     (void)hmap_put(&c->slot_positions, number, (void *)(uintptr_t)c->n_slots);
     return &c->slots[c->n_slots - 1];

@@ -245,10 +245,8 @@ static void append_term_run(struct raft_log *log, struct log_index from, struct 
             memmove(log->runs, log->runs + log->runs_head, log->n_runs * sizeof *log->runs);
             log->runs_head = 0;
         } else {
-            const uint32_t cap = log->runs_cap > 0 ? 2 * log->runs_cap : RUNS_CAP_MIN;
-            log->runs = mem_resize(log->mem, log->runs, log->runs_cap * sizeof *log->runs,
-                                   cap * sizeof *log->runs);
-            log->runs_cap = cap;
+            log->runs = mem_grow_array(log->mem, log->runs, sizeof *log->runs, &log->runs_cap,
+                                       RUNS_CAP_MIN);
         }
     }
     log->runs[log->runs_head + log->n_runs++] = (struct log_term_run){from, term};

@@ -22,16 +22,9 @@ static struct raft_write *pending_write_at(const struct raft *raft, uint32_t nth
 
 static void push_pending_write(struct raft *raft, struct raft_write write)
 {
-    if (raft->disk.n_writes == raft->disk.writes_cap) {
-        const uint32_t cap = raft->disk.writes_cap > 0 ? 2 * raft->disk.writes_cap : 4;
-        struct raft_write *ring = mem_alloc(raft->mem, cap * sizeof *ring);
-        for (uint32_t i = 0; i < raft->disk.n_writes; i++)
-            ring[i] = *pending_write_at(raft, i);
-        mem_free(raft->mem, raft->disk.writes, raft->disk.writes_cap * sizeof *ring);
-        raft->disk.writes = ring;
-        raft->disk.writes_cap = cap;
-        raft->disk.writes_head = 0;
-    }
+    if (raft->disk.n_writes == raft->disk.writes_cap)
+        raft->disk.writes = mem_grow_ring(raft->mem, raft->disk.writes, sizeof write,
+                                          &raft->disk.writes_cap, 4, raft->disk.writes_head);
     raft->disk.n_writes++;
     *pending_write_at(raft, raft->disk.n_writes - 1) = write;
 }
@@ -144,14 +137,8 @@ void raft_save_discarded(struct raft *raft, struct log_index after)
                                         DISCARDED_WAIT_TIMEOUTS * raft->settings.election_ns;
         if (raft->discard.n_entries == 0 || after.v < raft->discard.from.v)
             raft->discard.from.v = after.v + 1;
-        if (raft->discard.n_entries == raft->discard.entries_cap) {
-            const uint32_t cap = raft->discard.entries_cap > 0 ? 2 * raft->discard.entries_cap : 16;
-            raft->discard.entries = mem_resize(raft->mem, raft->discard.entries,
-                                               raft->discard.entries_cap *
-                                                   sizeof *raft->discard.entries,
-                                               cap * sizeof *raft->discard.entries);
-            raft->discard.entries_cap = cap;
-        }
+        MEM_RESERVE_ELEMENT(raft->mem, raft->discard.entries, raft->discard.n_entries,
+                            raft->discard.entries_cap, 16);
         raft->discard.entries[raft->discard.n_entries] = *e;
         /* buf_put() below copies the payload, so the saved entry holds no reference to
          * the payload's original buffer (block). */
@@ -242,13 +229,8 @@ bool raft_has_committed_in_term(const struct raft *raft)
 
 struct raft_msg *raft_emit_message(struct raft *raft)
 {
-    if (raft->outbox.n_msgs == raft->outbox.msgs_cap) {
-        const uint32_t cap = raft->outbox.msgs_cap > 0 ? 2 * raft->outbox.msgs_cap : 4;
-        raft->outbox.msgs = mem_resize(raft->mem, raft->outbox.msgs,
-                                       raft->outbox.msgs_cap * sizeof *raft->outbox.msgs,
-                                       cap * sizeof *raft->outbox.msgs);
-        raft->outbox.msgs_cap = cap;
-    }
+    MEM_RESERVE_ELEMENT(raft->mem, raft->outbox.msgs, raft->outbox.n_msgs, raft->outbox.msgs_cap,
+                        4);
     return &raft->outbox.msgs[raft->outbox.n_msgs++];
 }
 
@@ -260,13 +242,8 @@ void raft_enqueue_message(struct raft *raft, const struct raft_msg *msg)
         raft->counts.ignored++;
         return;
     }
-    if (raft->outbox.n_queue == raft->outbox.queue_cap) {
-        const uint32_t cap = raft->outbox.queue_cap > 0 ? 2 * raft->outbox.queue_cap : 4;
-        raft->outbox.queue = mem_resize(raft->mem, raft->outbox.queue,
-                                        raft->outbox.queue_cap * sizeof *raft->outbox.queue,
-                                        cap * sizeof *raft->outbox.queue);
-        raft->outbox.queue_cap = cap;
-    }
+    MEM_RESERVE_ELEMENT(raft->mem, raft->outbox.queue, raft->outbox.n_queue, raft->outbox.queue_cap,
+                        4);
     raft->outbox.queue[raft->outbox.n_queue++] = *msg;
 }
 

@@ -89,26 +89,8 @@ void shard_queue_message(struct shard *s, const struct raft_msg *m)
         *superseded = *m;
         return;
     }
-    if (s->outbox.n_queue == s->outbox.queue_cap) {
-        const uint32_t cap = s->outbox.queue_cap == 0 ? 4 : s->outbox.queue_cap * 2;
-        s->outbox.queue = mem_resize(s->config.mem, s->outbox.queue,
-                                     s->outbox.queue_cap * sizeof *s->outbox.queue,
-                                     cap * sizeof *s->outbox.queue);
-        s->outbox.queue_cap = cap;
-    }
+    MEM_RESERVE_ELEMENT(s->config.mem, s->outbox.queue, s->outbox.n_queue, s->outbox.queue_cap, 4);
     s->outbox.queue[s->outbox.n_queue++] = *m;
-}
-
-static void grow_pending_writes(struct shard *s)
-{
-    const uint32_t cap = s->wal.pending_cap == 0 ? 4 : 2 * s->wal.pending_cap;
-    struct shard_pending_write *ring = mem_alloc(s->config.mem, cap * sizeof *ring);
-    for (uint32_t i = 0; i < s->wal.n_pending; i++)
-        ring[i] = s->wal.pending[(s->wal.pending_head + i) % s->wal.pending_cap];
-    mem_free(s->config.mem, s->wal.pending, s->wal.pending_cap * sizeof *ring);
-    s->wal.pending = ring;
-    s->wal.pending_cap = cap;
-    s->wal.pending_head = 0;
 }
 
 /* Adds a batch of log writes to the ring of batches that are not yet durable. If the ring
@@ -122,7 +104,8 @@ static void add_pending_write(struct shard *s, struct shard_pending_write pendin
             pending.lazy &&
             s->wal.pending[(s->wal.pending_head + s->wal.n_pending) % s->wal.pending_cap].lazy;
     } else if (s->wal.n_pending == s->wal.pending_cap)
-        grow_pending_writes(s);
+        s->wal.pending = mem_grow_ring(s->config.mem, s->wal.pending, sizeof pending,
+                                       &s->wal.pending_cap, 4, s->wal.pending_head);
     s->wal.pending[(s->wal.pending_head + s->wal.n_pending++) % s->wal.pending_cap] = pending;
 }
 
@@ -236,14 +219,8 @@ static void save_read_index_replies(struct shard *s, const struct raft_out *r)
                     (SHARD_READ_ROUNDS_MAX - 1) * sizeof *s->read_index.replies);
             s->read_index.n_replies--;
         }
-        if (s->read_index.n_replies == s->read_index.replies_cap) {
-            const uint32_t cap = s->read_index.replies_cap == 0 ? 4 : 2 * s->read_index.replies_cap;
-            s->read_index.replies = mem_resize(s->config.mem, s->read_index.replies,
-                                               s->read_index.replies_cap *
-                                                   sizeof *s->read_index.replies,
-                                               cap * sizeof *s->read_index.replies);
-            s->read_index.replies_cap = cap;
-        }
+        MEM_RESERVE_ELEMENT(s->config.mem, s->read_index.replies, s->read_index.n_replies,
+                            s->read_index.replies_cap, 4);
         s->read_index.replies[s->read_index.n_replies++] = (struct shard_read_index_reply){
             r->reads[i].round, r->reads[i].index};
     }

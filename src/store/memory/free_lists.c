@@ -18,12 +18,7 @@ void free_lists_add(struct node_free_lists *s, struct node *dead, bool allows_re
 
     struct node_free_list *list = list_for_size(s, node_size(dead));
     if (list->n == FREE_LIST_NODES_MAX) return;
-    if (list->n == list->cap) {
-        const uint32_t cap = list->cap > 0 ? 2 * list->cap : FREE_LIST_CAP_MIN;
-        list->at = mem_resize(s->mem, list->at, list->cap * sizeof *list->at,
-                              cap * sizeof *list->at);
-        list->cap = cap;
-    }
+    MEM_RESERVE_ELEMENT(s->mem, list->at, list->n, list->cap, FREE_LIST_CAP_MIN);
     list->at[list->n++] = dead;
     if (allows_reuse) list->n_reusable = list->n;
 }

@@ -130,12 +130,7 @@ void memtable_sort(struct memtable *t)
 
 static void add_unsorted(struct memtable *t, const struct node *n)
 {
-    if (t->n_unsorted == t->unsorted_cap) {
-        const uint32_t cap = t->unsorted_cap > 0 ? 2 * t->unsorted_cap : FIRST_ARRAY_LEN;
-        t->unsorted = mem_resize(t->mem, t->unsorted, t->unsorted_cap * sizeof *t->unsorted,
-                                 cap * sizeof *t->unsorted);
-        t->unsorted_cap = cap;
-    }
+    MEM_RESERVE_ELEMENT(t->mem, t->unsorted, t->n_unsorted, t->unsorted_cap, FIRST_ARRAY_LEN);
     t->unsorted[t->n_unsorted++] = (struct runs_item){n->position, n->number};
     if (t->n_unsorted == SORT_BATCH_KEYS) memtable_sort(t);
 }

@@ -28,6 +28,26 @@ static void every_byte_is_accounted_for(void **state)
     assert_int_equal(mem.used, 0);
 }
 
+static void growing_ring_keeps_its_order(void **state)
+{
+    (void)state;
+    struct mem mem = mem_for_test();
+    uint32_t *ring = NULL, cap = 0, head = 0, n = 0, next_removed = 0;
+
+    for (uint32_t value = 0; value < 1000; value++) {
+        if (n == cap) ring = mem_grow_ring(&mem, ring, sizeof *ring, &cap, 3, head);
+        ring[(head + n++) % cap] = value;
+        if (value % 3 != 0) continue;
+        assert_int_equal(ring[head], next_removed++);
+        head = (head + 1) % cap;
+        n--;
+    }
+    for (uint32_t i = 0; i < n; i++)
+        assert_int_equal(ring[(head + i) % cap], next_removed + i);
+    mem_free(&mem, ring, cap * sizeof *ring);
+    assert_int_equal(mem.used, 0);
+}
+
 static void zero_size_allocation_returns_null(void **state)
 {
     (void)state;
@@ -116,6 +136,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(every_byte_is_accounted_for),
+        cmocka_unit_test(growing_ring_keeps_its_order),
         cmocka_unit_test(zero_size_allocation_returns_null),
         cmocka_unit_test(limit_affects_has_space_but_not_allocation),
         cmocka_unit_test(only_abandoned_temporary_memory_is_collected),

@@ -179,13 +179,7 @@ static struct append_key *current_append_key(struct session_clients *rs)
 
     if (rs->n_append_keys > 0 && rs->append_keys[rs->n_append_keys - 1]->n_words < WORDS_PER_KEY)
         return rs->append_keys[rs->n_append_keys - 1];
-    if (rs->n_append_keys == rs->append_keys_cap) {
-        const uint32_t cap = rs->append_keys_cap > 0 ? rs->append_keys_cap * 2 : 16;
-        rs->append_keys = mem_resize(mem, rs->append_keys,
-                                     rs->append_keys_cap * sizeof(struct append_key *),
-                                     cap * sizeof(struct append_key *));
-        rs->append_keys_cap = cap;
-    }
+    MEM_RESERVE_ELEMENT(mem, rs->append_keys, rs->n_append_keys, rs->append_keys_cap, 16);
     struct append_key *t = mem_alloc_zeroed(mem, sizeof *t);
     t->final_value = buf_new(mem);
     rs->append_keys[rs->n_append_keys++] = t;

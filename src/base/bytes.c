@@ -85,3 +85,10 @@ bool bytes_pop_until(struct bytes *b, char delimiter, struct bytes *out)
     *b = (struct bytes){end + 1, b->len - len - 1};
     return true;
 }
+
+bool bytes_is_one_of(struct bytes word, const char *const *names)
+{
+    while (*names != NULL && !bytes_equal_nocase(word, *names))
+        names++;
+    return *names != NULL;
+}

@@ -72,6 +72,8 @@ int bytes_compare(struct bytes a, struct bytes b);
 /* Returns whether `a` equals `name`, ignoring ASCII case. Used for command and option
  * names. */
 bool bytes_equal_nocase(struct bytes a, const char *name);
+/* Returns whether `word` equals one of `names`, ignoring ASCII case. `names` ends with NULL. */
+bool bytes_is_one_of(struct bytes word, const char *const *names);
 
 /* The load_*le() and store_*le() functions read and write little-endian integers at
  * addresses that need not be aligned. */
@@ -216,6 +218,17 @@ static inline MUST_USE bool get_u64(struct cursor *c, uint64_t *out)
     *out = load_u64le(c->at);
     c->at += sizeof *out;
     return true;
+}
+
+static inline MUST_USE bool get_i64(struct cursor *c, int64_t *out)
+{
+    return get_u64(c, (uint64_t *)out);
+}
+
+/* Reads a timestamp, which must not be negative. */
+static inline MUST_USE bool get_timestamp(struct cursor *c, int64_t *out)
+{
+    return get_i64(c, out) && *out >= 0;
 }
 
 /* Reads a varint of any size. This is the slow path of get_varint(). */

@@ -6,13 +6,6 @@
 #include "context/setting.h"
 #include "data/category.h"
 
-static bool is_one_of(struct bytes word, const char *const *names)
-{
-    while (*names != NULL && !bytes_equal_nocase(word, *names))
-        names++;
-    return *names != NULL;
-}
-
 static bool contains_byte(struct bytes word, char byte)
 {
     return word.len > 0 && memchr(word.at, byte, word.len) != NULL;
@@ -50,7 +43,7 @@ static bool is_permission_rule(struct bytes word)
 
     if (word.len > 0 && word.at[0] == '(') word = (struct bytes){word.at + 1, word.len - 1};
     if (word.len > 0 && word.at[word.len - 1] == ')') word.len--;
-    if (word.len == 0 || is_byte_in_set(word.at[0], "~%&") || is_one_of(word, keywords))
+    if (word.len == 0 || is_byte_in_set(word.at[0], "~%&") || bytes_is_one_of(word, keywords))
         return true;
     /* A generated password can start with + or -, but also has digits or mixed case. */
     bool has_lower = false, has_upper = false;
@@ -207,7 +200,7 @@ static uint32_t nested_command_index(const struct bytes *args, uint32_t n_args)
 
     if (n_args < 3) return 0;
     if (bytes_equal_nocase(args[0], "acl") && bytes_equal_nocase(args[1], "dryrun")) return 3;
-    return bytes_equal_nocase(args[0], "command") && is_one_of(args[1], key_queries) ? 2 : 0;
+    return bytes_equal_nocase(args[0], "command") && bytes_is_one_of(args[1], key_queries) ? 2 : 0;
 }
 
 struct bytes redact_argument(const struct bytes *args, uint32_t n_args, uint32_t i,

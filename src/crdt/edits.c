@@ -45,15 +45,6 @@ struct edit_history {
 
 /* ---- one history ---- */
 
-static bool decode_timestamp(struct cursor *in, int64_t *out)
-{
-    uint64_t v;
-
-    if (!get_u64(in, &v) || v > INT64_MAX) return false;
-    *out = (int64_t)v;
-    return true;
-}
-
 static bool history_decode_header(struct bytes rule, struct edit_history *h)
 {
     if (merge_rule_kind(rule) != MERGE_BITS) return false;
@@ -64,8 +55,8 @@ static bool history_decode_header(struct bytes rule, struct edit_history *h)
     h->n_editors %= HAS_CREATIONS;
     if (h->n_editors > SERVERS_MAX) return false;
     for (struct editor *e = h->editors; e < h->editors + h->n_editors; e++)
-        if (!get_u32(&h->edits, &e->server) || !decode_timestamp(&h->edits, &e->last_edit_time) ||
-            !decode_timestamp(&h->edits, &e->last_dropped_time))
+        if (!get_u32(&h->edits, &e->server) || !get_timestamp(&h->edits, &e->last_edit_time) ||
+            !get_timestamp(&h->edits, &e->last_dropped_time))
             return false;
     return true;
 }

@@ -65,13 +65,7 @@ bool command_may_add_data(const struct command *c, const struct bytes *args, uin
 
 /* ---- options ---- */
 
-static bool is_one_of(struct bytes word, const char *const *names)
-{
-    while (*names != NULL && !bytes_equal_nocase(word, *names))
-        names++;
-    return *names != NULL;
-}
-#define IS_ONE_OF(word, ...) is_one_of(word, (const char *const[]){__VA_ARGS__, NULL})
+#define IS_ONE_OF(word, ...) bytes_is_one_of(word, (const char *const[]){__VA_ARGS__, NULL})
 
 bool set_option_is_comparison(struct bytes word)
 {

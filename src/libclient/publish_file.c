@@ -4,6 +4,7 @@
 
 #include <errno.h>
 #include <fcntl.h>
+#include <ftw.h>
 #include <libgen.h>
 #include <limits.h>
 #include <stdio.h>
@@ -55,4 +56,17 @@ enum publish_result publish_file(int fd, struct path_at from, struct path_at to,
     return sync_directory_at((struct path_at){to.dir_fd, dirname(path)})
                ? PUBLISH_DONE
                : PUBLISH_DIRECTORY_SYNC_FAILED;
+}
+
+static int remove_entry(const char *path, const struct stat *st, int type, struct FTW *position)
+{
+    (void)st, (void)type, (void)position;
+    return remove(path);
+}
+
+bool remove_directory_tree(const char *path)
+{
+    enum { OPEN_DIRECTORIES_MAX = 4 };
+
+    return nftw(path, remove_entry, OPEN_DIRECTORIES_MAX, FTW_DEPTH | FTW_PHYS) == 0;
 }

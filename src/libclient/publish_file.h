@@ -33,3 +33,6 @@ MUST_USE enum publish_result publish_file(int fd, struct path_at from, struct pa
                                           enum publish_mode mode);
 /* Syncs the directory `dir`. Returns false and sets errno on failure. */
 MUST_USE bool sync_directory_at(struct path_at dir);
+/* Deletes a directory with its contents, such as one that could not be published. Follows no
+ * symbolic links. Returns false and sets errno on failure. */
+bool remove_directory_tree(const char *path);

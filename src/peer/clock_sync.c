@@ -48,11 +48,7 @@ static bool cluster_exchanges_readings(const struct server *s)
 
 static bool get_ms(struct cursor *in, int64_t *out)
 {
-    uint64_t v;
-
-    if (!get_u64(in, &v) || v >= (uint64_t)CLOCK_MS_END) return false;
-    *out = (int64_t)v;
-    return true;
+    return get_timestamp(in, out) && *out < CLOCK_MS_END;
 }
 
 /* ---- the saved time ---- */

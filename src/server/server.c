@@ -598,11 +598,6 @@ void server_end_iteration(struct server *s, struct server_actions *out)
 
 /* ---- inspection ---- */
 
-struct cluster_id server_get_cluster_id(const struct server *s)
-{
-    return s->identity.cluster;
-}
-
 uint32_t server_feature_level(const struct server *s)
 {
     return s->meta.cluster.feature_level;

@@ -90,7 +90,6 @@ bool server_identity_allows_downgrade(struct bytes identity);
 /* ---- inspection, for the simulator's checkers and for tests ---- */
 struct shard;
 struct shard_work_budget;
-struct cluster_id server_get_cluster_id(const struct server *s);
 struct server_id server_get_id(const struct server *s);
 /* Returns the cluster's feature level as known to this server. */
 uint32_t server_feature_level(const struct server *s);

@@ -38,11 +38,7 @@ void evict_message_put_order(struct buf *out, const struct evict_order *order)
 
 static bool get_score(struct cursor *in, int64_t *out)
 {
-    uint64_t v;
-
-    if (!get_u64(in, &v)) return false;
-    *out = (int64_t)v;
-    return *out >= EVICT_SCORE_MIN && *out <= EVICT_SCORE_MAX;
+    return get_i64(in, out) && *out >= EVICT_SCORE_MIN && *out <= EVICT_SCORE_MAX;
 }
 
 static bool get_points(struct cursor *in, struct evict_summary *out)

@@ -6,6 +6,7 @@
 #include <stdio.h>
 
 #include "base/hash.h"
+#include "context/context.h"
 #include "server/server.h"
 #include "store/disk/kv_memory.h"
 #include "wire/frame.h"
@@ -384,7 +385,7 @@ void memory_cluster_restore(uint32_t rounds_max)
 
 struct cluster_id memory_cluster_id(void)
 {
-    return server_get_cluster_id(cluster.machines[0].server);
+    return cluster.machines[0].server->identity.cluster;
 }
 
 void memory_cluster_end(void)

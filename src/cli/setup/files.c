@@ -5,7 +5,6 @@
 #include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
-#include <ftw.h>
 #include <limits.h>
 #include <openssl/rand.h>
 #include <stdio.h>
@@ -118,18 +117,9 @@ bool setup_for_each_entry(struct setup *s, const char *folder,
     return ok;
 }
 
-static int remove_entry(const char *path, const struct stat *st, int type, struct FTW *position)
-{
-    (void)st;
-    (void)type;
-    (void)position;
-    return remove(path);
-}
-
 bool setup_publish_folder(struct setup *s, const char *temporary, const char *name,
                           bool is_complete)
 {
-    enum { OPEN_FOLDERS_MAX = 4 };
     const int fd = is_complete ? open(temporary, O_RDONLY | O_DIRECTORY | O_CLOEXEC) : -1;
     const bool ok = fd >= 0 &&
                     publish_file(fd, (struct path_at){AT_FDCWD, temporary},
@@ -137,7 +127,7 @@ bool setup_publish_folder(struct setup *s, const char *temporary, const char *na
 
     if (is_complete && !ok) fail_with_errno(s, "create", name);
     if (fd >= 0) close(fd);
-    if (!ok) (void)nftw(temporary, remove_entry, OPEN_FOLDERS_MAX, FTW_DEPTH | FTW_PHYS);
+    if (!ok) remove_directory_tree(temporary);
     return ok;
 }
 

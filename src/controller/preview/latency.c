@@ -6,6 +6,7 @@
 #include <stdlib.h>
 
 #include "base/minmax.h"
+#include "base/sort.h"
 #include "controller/preview/preview.h"
 #include "meta/record.h"
 #include "meta/survival.h"
@@ -52,13 +53,6 @@ static uint64_t round_trip_us(const struct hmap *times, struct server_id a, stru
     return time != NULL ? (uintptr_t)time - 1 : UNKNOWN_US;
 }
 
-static int compare_times(const void *a, const void *b)
-{
-    const uint64_t x = *(const uint64_t *)a, y = *(const uint64_t *)b;
-
-    return (x > y) - (x < y);
-}
-
 /* Returns how long the replica `writer` waits for the acknowledgements of other replicas. */
 static uint64_t replication_us(const struct hmap *times, const struct policy *p,
                                const struct meta_shard *shard, struct server_id writer)
@@ -76,7 +70,7 @@ static uint64_t replication_us(const struct hmap *times, const struct policy *p,
                             : p->ack == ACK_ALL                ? n
                                                                : p->ack;
     if (needed == 0 || needed > n) return needed == 0 ? 0 : UNKNOWN_US;
-    qsort(to_others, n, sizeof *to_others, compare_times);
+    qsort(to_others, n, sizeof *to_others, sort_compare_u64);
     return to_others[needed - 1];
 }
 

@@ -139,7 +139,7 @@ bool former_replica_on_message(struct server *s, const struct peer_message *mess
 {
     struct group_state *gs = server_group_state_find(s, message->group);
     struct cursor in = cursor_of(message->body);
-    uint64_t since_ms;
+    int64_t since_ms;
     uint8_t kind;
 
     if (!get_u8(&in, &kind)) return false;
@@ -147,11 +147,11 @@ bool former_replica_on_message(struct server *s, const struct peer_message *mess
         record_leaving_server(s, message->from, kind);
     } else if (kind == RETENTION_QUERY_LOG) {
         reply_log_since(s, gs, message->from);
-    } else if (kind != RETENTION_LOG_SINCE || !get_u64(&in, &since_ms) || since_ms > INT64_MAX) {
+    } else if (kind != RETENTION_LOG_SINCE || !get_timestamp(&in, &since_ms)) {
         return false;
     } else if (gs != NULL && gs->shard != NULL) {
         int64_t *oldest = &gs->controller->retention.members_since_ms;
-        if (*oldest == 0 || (int64_t)since_ms < *oldest) *oldest = (int64_t)since_ms;
+        if (*oldest == 0 || since_ms < *oldest) *oldest = since_ms;
     }
     return cursor_remaining(&in) == 0;
 }

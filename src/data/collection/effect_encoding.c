@@ -126,15 +126,6 @@ void effect_encode(struct buf *out, const struct effect *e)
         buf_put(out, e->value.at, e->value.len);
 }
 
-static bool get_i64(struct cursor *in, int64_t *out)
-{
-    uint64_t v;
-
-    if (!get_u64(in, &v)) return false;
-    *out = (int64_t)v;
-    return true;
-}
-
 static bool decode_typed_value(struct cursor *in, struct effect *e)
 {
     uint8_t type;

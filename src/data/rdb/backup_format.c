@@ -180,9 +180,8 @@ static enum backup_result read_key_record(struct backup_reader *r, struct cursor
                                           struct backup_record *out)
 {
     uint8_t type;
-    uint64_t expiry;
 
-    if (r->value_bytes_left != 0 || !get_u8(&c, &type) || !get_u64(&c, &expiry))
+    if (r->value_bytes_left != 0 || !get_u8(&c, &type) || !get_i64(&c, &out->expires_at_ms))
         return BACKUP_CORRUPT;
     if (type == ITEM_NONE || type == ITEM_CHUNKED_STRING || type >= ITEM_TYPE_END)
         return BACKUP_CORRUPT;
@@ -190,7 +189,6 @@ static enum backup_result read_key_record(struct backup_reader *r, struct cursor
     if (!get_varint(&c, &out->length) || out->length > VALUE_MAX) return BACKUP_CORRUPT;
     out->value = (struct bytes){c.at, cursor_remaining(&c)};
     out->type = (enum item_type)type;
-    out->expires_at_ms = (int64_t)expiry;
     if (out->value.len != (out->length <= BACKUP_PIECE_BYTES ? out->length : 0))
         return BACKUP_CORRUPT;
     if (r->part && !item_is_tree_type(out->type)) return BACKUP_CORRUPT;

@@ -103,11 +103,7 @@ void registration_encode(struct buf *out, const struct registration *r)
 
 static bool get_time_ms(struct cursor *in, int64_t *out)
 {
-    uint64_t ms;
-
-    if (!get_u64(in, &ms) || ms > INT64_MAX / 2) return false;
-    *out = (int64_t)ms;
-    return true;
+    return get_timestamp(in, out) && *out <= INT64_MAX / 2;
 }
 
 static bool get_text(struct cursor *in, struct private_names_copy *out)

@@ -48,13 +48,7 @@ bool inspect_has_command(struct import_source *s, const char *name, bool *has)
 
 /* ---- INFO ---- */
 
-static bool is_one_of(struct bytes name, const char *const *names)
-{
-    while (*names != NULL && !bytes_equal_nocase(name, *names))
-        names++;
-    return *names != NULL;
-}
-#define IS_ONE_OF(name, ...) is_one_of(name, (const char *const[]){__VA_ARGS__, NULL})
+#define IS_ONE_OF(name, ...) bytes_is_one_of(name, (const char *const[]){__VA_ARGS__, NULL})
 
 uint64_t inspect_hash_id(struct bytes id)
 {

@@ -7,15 +7,6 @@
 
 enum { RECORD_FORMAT = 1, RECORD_FORMAT_COMPLETENESS = 2 };
 
-static bool get_i64(struct cursor *in, int64_t *out)
-{
-    uint64_t v;
-
-    if (!get_u64(in, &v) || v > INT64_MAX) return false;
-    *out = (int64_t)v;
-    return true;
-}
-
 void mirror_record_encode(struct buf *out, const struct mirror_record *r)
 {
     struct keyspace_state k;
@@ -74,7 +65,7 @@ bool keyspace_state_decode(struct bytes body, struct keyspace_state *out)
 
     *out = (struct keyspace_state){0};
     if (!get_blob(&in, &out->catalog_name) || !get_blob(&in, &out->catalog_id) ||
-        !feed_id_is_valid(out->catalog_id) || !get_i64(&in, &out->cut_ms) ||
+        !feed_id_is_valid(out->catalog_id) || !get_timestamp(&in, &out->cut_ms) ||
         !get_u8(&in, &out->flags) || !get_u32(&in, &out->wanted_shards) ||
         !get_blob(&in, &out->policy) || !get_blob(&in, &out->carried))
         return false;
@@ -110,8 +101,8 @@ bool saved_stream_next(struct cursor *in, struct saved_stream *out)
     out->last_slot = last;
     return first <= last && last < SLOTS && get_u32(in, &out->epoch) && get_blob(in, &p->id) &&
            feed_id_is_valid(p->id) && get_blob(in, &p->ahead_id) &&
-           (p->ahead_id.len == 0 || feed_id_is_valid(p->ahead_id)) && get_i64(in, &p->before_ms) &&
-           get_i64(in, &p->floor_ms);
+           (p->ahead_id.len == 0 || feed_id_is_valid(p->ahead_id)) &&
+           get_timestamp(in, &p->before_ms) && get_timestamp(in, &p->floor_ms);
 }
 
 /* ---- the list of carried objects ---- */

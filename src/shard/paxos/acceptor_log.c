@@ -434,7 +434,6 @@ static bool is_ballot(struct bytes meta)
 
 static bool decode_slot_item(struct cursor *in, uint32_t slot, struct slot_item *k)
 {
-    uint64_t expires_at_ms;
     uint8_t flags, type;
 
     if (!get_u8(in, &flags) || flags > (LISTED_VALUE | LISTED_SYSTEM) || !get_blob(in, &k->key) ||
@@ -445,10 +444,9 @@ static bool decode_slot_item(struct cursor *in, uint32_t slot, struct slot_item 
     if (!is_in_slot(k->key, k->is_system, slot)) return false;
     k->place = k->is_system ? system_item_position(k->key) : key_position_of(k->key);
     if (!k->has_value) return true;
-    if (!get_u8(in, &type) || !get_u64(in, &expires_at_ms) || !get_blob(in, &k->item.value))
+    if (!get_u8(in, &type) || !get_i64(in, &k->item.expires_at_ms) || !get_blob(in, &k->item.value))
         return false;
     k->item.type = (enum item_type)type;
-    k->item.expires_at_ms = (int64_t)expires_at_ms;
     const struct effect e = make_put_effect(k);
     return is_collection(e.type) ? acceptor_collection_is_valid(&e)
                                  : e.type == ITEM_STRING && effect_is_valid(&e);

@@ -7,6 +7,7 @@
 
 #include "base/buf.h"
 #include "base/hash.h"
+#include "base/sort.h"
 #include "store/disk/checksum.h"
 #include "store/lost_ranges.h"
 #include "store/salvage/copy_proof.h"
@@ -45,13 +46,6 @@ static uint64_t generation_count(const struct copy_state *x)
 static uint32_t generation_at(const struct copy_state *x, uint64_t i)
 {
     return ((const uint32_t *)(const void *)x->gens.at)[i];
-}
-
-static int compare_gens(const void *a, const void *b)
-{
-    const uint32_t x = *(const uint32_t *)a, y = *(const uint32_t *)b;
-
-    return (x > y) - (x < y);
 }
 
 static bool is_copy_done(const struct copy_state *x)
@@ -151,7 +145,7 @@ static void read_root_records(struct copy_state *x, const struct kv_ops *ops,
     }
     root_record_free(&root, x->c->mem);
     if (generation_count(x) > 1)
-        qsort(x->gens.at, generation_count(x), sizeof(uint32_t), compare_gens);
+        qsort(x->gens.at, generation_count(x), sizeof(uint32_t), sort_compare_u32);
 }
 
 /* Returns whether `key` belongs to a generation that no shard uses any more. */

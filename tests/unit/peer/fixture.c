@@ -6,6 +6,7 @@
 #include <string.h>
 
 #include "base/hash.h"
+#include "context/context.h"
 #include "forward_reader.h"
 #include "mem_test_alloc.h"
 #include "replication/raft/raft.h"
@@ -189,7 +190,7 @@ struct frame make_header(const struct fixture *fx, enum frame_kind kind)
 {
     return (struct frame){
         .kind = kind,
-        .cluster = server_get_cluster_id(fx->server),
+        .cluster = fx->server->identity.cluster,
         .from = {2},
         .to = server_get_id(fx->server),
         .incarnation = {99},

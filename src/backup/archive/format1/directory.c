@@ -5,7 +5,6 @@
 #include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
-#include <ftw.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/stat.h>
@@ -76,20 +75,10 @@ bool archive_dir_publish_generation(struct archive_dir *d, uint32_t number)
     return ok;
 }
 
-static int remove_dir_entry(const char *path, const struct stat *st, int type, struct FTW *ftw)
-{
-    (void)st;
-    (void)type;
-    (void)ftw;
-    return remove(path);
-}
-
 bool archive_dir_delete_partial(struct archive_dir *d, uint32_t number)
 {
-    enum { OPEN_DIRS_MAX = 4 };
     char path[PATH_MAX];
 
     archive_dir_generation_path(d, number, true, path);
-    return nftw(path, remove_dir_entry, OPEN_DIRS_MAX, FTW_DEPTH | FTW_PHYS) == 0 ||
-           report_io_error("delete", path);
+    return remove_directory_tree(path) || report_io_error("delete", path);
 }

@@ -41,6 +41,8 @@ TIMEOUT_S = 300
 HUNG_TIMEOUT_S = 3
 # A timeout would end a long command early. A short log is faster to copy.
 FLAGS = "--request-timeout 5m --busy-reply-threshold 5m --hang-timeout 0 --wal-keep 1mb".split()
+# The replies to a million subscriptions exceed the default limit of both systems.
+NO_OUTPUT_LIMIT = ["--client-output-buffer-limit", "pubsub 0 0 0"]
 CHECKPOINT_SETTINGS = {"memtable-bytes-max": "64mb", "log-bytes-checkpoint": "128mb"}
 ERROR = re.compile(rb"\n-[A-Z]{3}[ -~]*\r\n")
 QUADRATIC_IN_REDIS = {"watch"}  # A million keys would take longer than TIMEOUT_S.
@@ -393,7 +395,8 @@ class Row:
 def measure_all(args: argparse.Namespace, directory: str) -> Iterator[Row]:
     redis = None if args.redis == "none" else System(
         "redis", directory, lambda d: Redis(d, 1, "everysec", args.redis,
-                                            ["--busy-reply-threshold", "300000"]))
+                                            ["--busy-reply-threshold", "300000",
+                                             *NO_OUTPUT_LIMIT]))
 
     @functools.cache
     def run_redis(data: DataSet, case: Case, state: str, n: int) -> Result | None:
@@ -405,7 +408,8 @@ def measure_all(args: argparse.Namespace, directory: str) -> Iterator[Row]:
 
     for mode in args.modes:
         system = System(mode, directory,
-                        lambda d: Sennit(d, 3, f"MODE {mode}", FLAGS, (KEYSPACE,)))
+                        lambda d: Sennit(d, 3, f"MODE {mode}", FLAGS + NO_OUTPUT_LIMIT,
+                                         (KEYSPACE,)))
         for data, state in itertools.product(DATA_SETS, args.states):
             if data.name not in args.data or state == "hung" or \
                     (state == "deleted" and not data.delete) or (state == "cold" and not data.fill):

@@ -22,7 +22,13 @@ void read_guard_set(bool refuses_reads)
 
 static void find_library_pread(void)
 {
+#ifdef __SANITIZE_THREAD__
+    /* The sanitizer's pread() would attribute RocksDB's reads to this file. It cannot see the locks
+     * of RocksDB's cache, and would spend minutes on the false races of one large value. */
+    void *symbol = dlsym(dlopen("libc.so.6", RTLD_LAZY), "pread");
+#else
     void *symbol = dlsym(RTLD_NEXT, "pread");
+#endif
 
     check(symbol != NULL);
     memcpy(&library_pread, &symbol, sizeof symbol);

@@ -288,8 +288,6 @@ struct piece {
 };
 /* Writes the part of a FRAME_PIECE body that precedes p->bytes. */
 void piece_encode_header(uint8_t out[PIECE_HEADER_BYTES], const struct piece *p);
-/* Appends the body of a FRAME_PIECE to `out`. */
-void piece_encode(struct buf *out, const struct piece *p);
 /* Decodes the body of a FRAME_PIECE. Returns false if the body is malformed. */
 MUST_USE bool piece_decode(struct bytes in, struct piece *out);
 

@@ -145,12 +145,6 @@ void piece_encode_header(uint8_t out[PIECE_HEADER_BYTES], const struct piece *p)
     store_u64le(out + 16, p->total);
 }
 
-void piece_encode(struct buf *out, const struct piece *p)
-{
-    piece_encode_header(buf_extend(out, PIECE_HEADER_BYTES), p);
-    buf_put(out, p->bytes.at, p->bytes.len);
-}
-
 bool piece_decode(struct bytes in, struct piece *out)
 {
     struct cursor c = cursor_of(in);

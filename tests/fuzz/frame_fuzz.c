@@ -218,7 +218,9 @@ static void check_frame_body(const struct frame *f, struct mem *mem)
         break;
     case FRAME_PIECE:
         is_decoded = piece_decode(f->body, &got.piece);
-        if (is_decoded) piece_encode(&again, &got.piece);
+        if (!is_decoded) break;
+        piece_encode_header(buf_extend(&again, PIECE_HEADER_BYTES), &got.piece);
+        buf_put(&again, got.piece.bytes.at, got.piece.bytes.len);
         break;
     case FRAME_PROBE:
         is_decoded = probe_decode(f->body, &got.probe);

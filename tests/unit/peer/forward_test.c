@@ -314,7 +314,8 @@ static void transfer_extends_request_timeout_up_to_limit(void **state)
     client_sends(fx, 21, "APPEND n a\r\n");
     run_iteration(fx);
     expect_forward(fx, fx->dialed.v, 0, "a", &f);
-    piece_encode(&body, &piece);
+    piece_encode_header(buf_extend(&body, PIECE_HEADER_BYTES), &piece);
+    buf_put(&body, piece.bytes.at, piece.bytes.len);
     deliver_frame(fx, 3, &head, buf_bytes(&body));
     for (; ms < WAIT_MAX_MS && fx->sent[21].len == 0; ms++) {
         fx->now.ns += NS_PER_MS;

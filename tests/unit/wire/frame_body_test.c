@@ -132,7 +132,9 @@ static void piece_outside_its_stream_is_rejected(void **state)
     struct buf b = buf_new(&mem);
     struct piece got = {.stream = 99};
 
-    piece_encode(&b, &(struct piece){1, 10, 14, BYTES_OF("tail")});
+    piece_encode_header(buf_extend(&b, PIECE_HEADER_BYTES),
+                        &(struct piece){1, 10, 14, BYTES_OF("tail")});
+    buf_put(&b, "tail", 4);
     assert_true(piece_decode(buf_bytes(&b), &got));
     assert_int_equal(got.stream, 1);
     assert_int_equal(got.offset, 10);

@@ -16,6 +16,7 @@
 #include "controller/controller.h"
 #include "controller/propagation.h"
 #include "meta/commands/default_eviction.h"
+#include "peer/feature_level.h"
 #include "route/request/task.h"
 #include "shard/replica/feed_source.h"
 
@@ -42,6 +43,7 @@ static void set_numeric_setting(struct server *s, const struct setting *setting,
         s->mem->limit = (size_t)v;
     else
         setting_set_limit(setting, &s->config.limits, v);
+    if (setting == &settings[SETTING_MAX_FEATURE_LEVEL]) peers_announce_feature_level(s);
     s->transfer_rate.bytes_per_s = s->config.limits.transfer_bytes_per_s;
     if (s->wal != NULL) wal_set_keep_bytes(s->wal, s->config.limits.wal_keep_bytes);
     for (uint32_t i = 0; i < s->n_groups; i++)
@@ -214,8 +216,15 @@ static bool validate_setting(const struct server *s, const struct setting *setti
         why[SETTING_DESCRIPTION_MAX + 32];
     uint64_t v;
 
-    /* Setting the current value always succeeds, even for a read-only setting, because
-     * tools set the values that they expect. */
+    if (setting == &settings[SETTING_MAX_FEATURE_LEVEL] && setting_parse(setting, value, &v) &&
+        peers_have_passed_feature_level(s, (uint32_t)v)) {
+        reply_config_set_error(r, name,
+                               "the upgrade to a higher feature level is final, so a downgrade is "
+                               "not possible");
+        return false;
+    }
+    /* Setting the current value succeeds, even for a read-only setting, because tools set the
+     * values that they expect. */
     if (format_value_for_name(s, setting, name, current) &&
         bytes_equal(value, bytes_of_str(current)))
         return true;

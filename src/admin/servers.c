@@ -85,8 +85,7 @@ void admin_reply_server_row(struct server *s, const struct meta_server *server, 
     /* Number of shards that must still move off the server. 0 for an active
      * server. */
     reply_map_field_int(r, "to-go", remaining);
-    /* The highest feature level that the server supports, or 0 if the server is
-     * unreachable. */
+    /* The feature level that the server announces, or 0 if the server is unreachable. */
     reply_map_field_int(r, "level", peer_feature_level(s, server->id));
     /* The id of the server that replaces this one. The server's own id means the next
      * server that joins with the same name, and 0 means any suitable server. */

@@ -3,6 +3,7 @@
 #include "context/config.h"
 
 #include "data/effect.h"
+#include "meta/meta.h"
 #include "script/cache.h"
 
 enum { CLIENT_MEMORY_PERCENT = 25 };
@@ -58,6 +59,7 @@ struct server_limits server_limits_default(void)
         .script_limit_ns = SCRIPT_LIMIT_DEFAULT_NS,
         .cross_shard = 1,
         .removed_exit_code = 1,
+        .max_feature_level = META_FEATURE_LEVEL_MAX,
         .audit_events = AUDIT_CONNECTION | AUDIT_ADMIN,
         .auth_timeout_ns = 60 * NS_PER_SEC,
     };

@@ -24,6 +24,7 @@ enum {
 #define SERVER_TIMEOUT_MIN_NS (10 * NS_PER_MS)
 #define SERVER_TIMEOUT_MAX_NS (3600 * NS_PER_SEC)
 #define SERVER_SKEW_MAX_NS (24 * 3600 * NS_PER_SEC)
+#define SERVER_FEATURE_LIMIT_MIN 5 /* The lowest value of max-feature-level. */
 #define SERVER_REPLACE_MIN_NS NS_PER_SEC
 #define SERVER_REPLACE_MAX_NS (366 * 24 * 3600 * NS_PER_SEC)
 /* This bit marks the value of a setting as a percentage of --memory instead of a size. */
@@ -127,6 +128,7 @@ struct server_limits {
     uint32_t compress;          /* An enum server_compress. */
     uint32_t evict_policy;      /* The enum evict_policy for a new cluster. */
     uint32_t removed_exit_code; /* Exit code after a removal from the cluster. */
+    uint32_t max_feature_level; /* See peer/feature_level.h. */
     uint32_t audit_events;      /* The bits of enum audit_class that are recorded. */
     /* The server closes a client connection that has not authenticated within this time.
      * 0 means never. */

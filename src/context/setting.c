@@ -11,6 +11,7 @@
 #include "base/text.h"
 #include "context/rdb_host.h"
 #include "data/event.h"
+#include "meta/meta.h"
 #include "meta/policy.h"
 
 /* The log levels. Redis' names for them are accepted too. */

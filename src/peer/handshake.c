@@ -13,6 +13,7 @@
  * REFUSED frame with the reason and closes the connection. proof.h explains the proofs. */
 #include <stdio.h>
 
+#include "base/minmax.h"
 #include "base/mutation.h"
 #include "peer/peer_state.h"
 
@@ -94,17 +95,12 @@ bool peer_refuse(struct server *s, struct peer_conn *c, const char *why)
  * this exact text, so do not change it. */
 static const char too_new_text[] = "its feature level is more than one ahead";
 
-static uint32_t announced_level(const struct server *s)
-{
-    return s->peer->lowered_feature != 0 ? s->peer->lowered_feature : s->config.feature_level;
-}
-
 bool peer_adjust_announced_level(struct server *s, const struct peer_conn *c,
                                  enum refusal_reason what, struct bytes why)
 {
     const size_t len = sizeof too_new_text - 1;
 
-    if (what == REFUSED_OLD_VERSION && c->announced_feature < s->config.feature_level) {
+    if (what == REFUSED_OLD_VERSION && c->lowest_announced_feature < s->config.feature_level) {
         s->peer->lowered_feature = 0;
         return true;
     }
@@ -119,12 +115,13 @@ bool peer_adjust_announced_level(struct server *s, const struct peer_conn *c,
 
 void peer_send_hello(struct server *s, struct peer_conn *c)
 {
-    c->announced_feature = announced_level(s);
+    c->announced_feature = peer_level_to_announce(s);
     /* Announce a lower feature level to an outdated server. That server must accept this HELLO in
      * order to receive the refusal that makes it exit. The connection is refused in any case, so
      * security is not weakened. */
     if (c->has_hello && peer_conn_is_outdated(s, c) && c->feature + 1 < c->announced_feature)
         c->announced_feature = c->feature + 1;
+    c->lowest_announced_feature = c->announced_feature;
     const struct meta_server *to = meta_server(&s->meta, c->id);
     struct hello h = {.name = bytes_of_str(s->identity.name),
                       .to_name = bytes_of_str(to == NULL ? "" : to->name.at),
@@ -437,7 +434,7 @@ void peers_refuse_outdated(struct server *s)
         peer_conn_activate(s, c);
         if (peer_conn_is_outdated(s, c))
             refuse_outdated(s, c);
-        else if (c->announced_feature < s->config.feature_level)
+        else if (c->announced_feature < peer_allowed_feature_level(s))
             peer_conn_close(s, c, "reconnecting at a higher feature level");
         else
             continue;
@@ -487,6 +484,10 @@ bool peer_on_refused(struct server *s, struct peer_conn *c, const struct frame *
     const bool waits = s->phase == PHASE_JOINING && !c->dialed;
     char label[PEER_LABEL_MAX];
     const char *sender = peer_label(s, c, label);
+    /* The cluster's level may have risen just before max-feature-level took effect. */
+    if (is_from_member(s, c, f) && what == REFUSED_OLD_VERSION)
+        s->peer->required_feature = (uint32_t)max_u64(s->peer->required_feature,
+                                                      c->lowest_announced_feature + 1);
     if (f->body.len > 0 &&
         peer_adjust_announced_level(s, c, (enum refusal_reason)what,
                                     (struct bytes){f->body.at + 1, f->body.len - 1})) {

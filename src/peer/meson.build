@@ -6,6 +6,7 @@ core_sources += files(
     'clock_sync.c',
     'compression.c',
     'connection.c',
+    'feature_level.c',
     'handshake.c',
     'hang.c',
     'idle_heartbeat.c',

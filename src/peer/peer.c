@@ -64,7 +64,7 @@ struct instant peer_last_contact(const struct server *s, struct server_id id)
 uint32_t peer_feature_level(const struct server *s, struct server_id id)
 {
     const struct peer *p = peer_find(s, id);
-    if (id.v == s->identity.server.v) return s->config.feature_level;
+    if (id.v == s->identity.server.v) return peer_allowed_feature_level(s);
     return p == NULL || p->send_conn == NULL ? 0 : p->send_conn->feature;
 }
 

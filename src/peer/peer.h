@@ -176,8 +176,7 @@ void peers_remove_non_members(struct server *s);
 void peers_refuse_outdated(struct server *s);
 /* Returns when the last frame from the server arrived, or 0 if none has. */
 struct instant peer_last_contact(const struct server *s, struct server_id id);
-/* Returns the highest feature level that the server supports, or 0 without a
- * connection. */
+/* Returns the feature level that the server announces, or 0 without a connection. */
 uint32_t peer_feature_level(const struct server *s, struct server_id id);
 /* Returns the id of the connection used for sending to the server, or 0 if there is
  * none. */

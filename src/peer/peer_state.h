@@ -12,6 +12,7 @@
 
 #include "peer/busy.h"
 #include "peer/clock_sync.h"
+#include "peer/feature_level.h"
 #include "peer/hang.h"
 #include "peer/idle_heartbeat.h"
 #include "peer/keepalive.h"
@@ -60,8 +61,9 @@ struct peer_conn {
     uint32_t read_bytes;    /* The free space that `in` must have for the next read. */
     uint64_t carried_bytes; /* Sent and received since the buffers were last trimmed. */
     struct incarnation incarnation;
-    uint32_t feature;           /* The feature level in the other server's HELLO. */
-    uint32_t announced_feature; /* The feature level in this server's HELLO. */
+    uint32_t feature; /* The feature level that the other server has announced last. */
+    /* The last and the lowest feature level that this server has announced. */
+    uint32_t announced_feature, lowest_announced_feature;
     struct proofs proofs;
     /* The other server has sent a valid proof of the cluster secret, which authenticates the
      * REFUSED frame that follows. */
@@ -151,6 +153,8 @@ struct peers {
     /* A feature level to announce in HELLO that is lower than this server's real level,
      * because an older server refused the real one. 0 to announce the real level. */
     uint32_t lowered_feature;
+    /* A feature level that the cluster has reached, according to a member's refusal, or 0. */
+    uint32_t required_feature;
     uint8_t *discard_buf; /* Scratch buffer for input on a connection that is already closed. */
     /* Scratch array for the entries of the Raft message that is being decoded. */
     struct raft_entry *entries;
@@ -302,6 +306,8 @@ MUST_USE bool backlog_on_message(struct server *s, struct bytes body);
 /* Records the duration of the handshake that `c` has just completed, and schedules the
  * first ping. */
 void ping_on_handshake(struct server *s, struct peer_conn *c);
+/* Announces this server's feature level on `c`, if the level has changed. */
+void ping_announce_level(struct server *s, struct peer_conn *c);
 /* Queues a ping on `c` if one is due. */
 void ping_if_due(struct server *s, struct peer_conn *c);
 /* Handles the body of a PING frame. Returns false if the connection was closed and
@@ -310,6 +316,10 @@ bool ping_on_frame(struct server *s, struct peer_conn *c, struct bytes body);
 /* Handles an empty BATCH frame: the reply to an idle heartbeat, or an older server's ping
  * or reply. */
 void ping_on_empty_batch(struct server *s, struct peer_conn *c);
+
+/* ---- feature_level.c ---- */
+/* Returns the allowed feature level, or a lower one if an older server has refused that level. */
+uint32_t peer_level_to_announce(const struct server *s);
 
 /* ---- handshake.c ---- */
 /* Logs the refusal, sends a REFUSED frame with the code `what` and the text `why`, and

@@ -8,13 +8,18 @@
  *
  *    FRAME_PING body: u8 kind (0 request, 1 reply), u64 the requester's monotonic time
  *
+ * A reply whose time is at most LEVEL_AS_TIME_MAX announces that number as the sender's new feature
+ * level. Version 0.4.0 ignores such a reply as outdated, but would refuse a new kind of frame. The
+ * sender cannot distinguish that version from a newer server with max-feature-level 5.
+ *
  * Below feature level 4, a ping and its reply are empty BATCH frames, and only the dialer
  * pings. An idle heartbeat has the same reply, so such a sample can be too short. The
  * timeouts then stay at their base values, which are those of the older server. */
+#include "base/minmax.h"
 #include "base/mutation.h"
 #include "peer/peer_state.h"
 
-enum { PING_REQUEST = 0, PING_REPLY = 1 };
+enum { PING_REQUEST = 0, PING_REPLY = 1, LEVEL_AS_TIME_MAX = 255 };
 
 static bool has_timed_pings(const struct peer_conn *c)
 {
@@ -48,8 +53,23 @@ static void add_rtt_sample(struct server *s, const struct peer_conn *c, struct i
         rtt_add_sample(&s->rtts, c->id, c->tunnel.relay.v, ns);
 }
 
+void ping_announce_level(struct server *s, struct peer_conn *c)
+{
+    const uint32_t level = peer_level_to_announce(s),
+                   lower = (uint32_t)min_u64(level, c->announced_feature);
+
+    /* Below this level, the formats of a connection depend on the levels in its handshake. */
+    if (lower < SERVER_FEATURE_LIMIT_MIN || c->feature < SERVER_FEATURE_LIMIT_MIN) return;
+    if (level == c->announced_feature) return;
+    c->announced_feature = level;
+    c->lowest_announced_feature = (uint32_t)min_u64(c->lowest_announced_feature, level);
+    send_ping(s, c, PING_REPLY, level);
+    peer_conn_activate(s, c);
+}
+
 void ping_on_handshake(struct server *s, struct peer_conn *c)
 {
+    ping_announce_level(s, c);
     /* Ping immediately to get a better round-trip sample, because a handshake is slow while a
      * server is starting. */
     c->ping_at.ns = s->now.ns + (has_timed_pings(c) ? 0 : PEER_PING_MS * NS_PER_MS);
@@ -89,6 +109,10 @@ bool ping_on_frame(struct server *s, struct peer_conn *c, struct bytes body)
         return peer_refuse(s, c, "malformed ping");
     if (kind == PING_REQUEST) {
         send_ping(s, c, PING_REPLY, sent.ns);
+    } else if (sent.ns <= LEVEL_AS_TIME_MAX) {
+        /* The sender supports the cluster's level, or the connection would have been refused. */
+        if (min_u64(c->feature, sent.ns) >= SERVER_FEATURE_LIMIT_MIN)
+            c->feature = (uint32_t)max_u64(sent.ns, s->meta.cluster.feature_level);
     } else if (c->ping_sent_at.ns != 0 && sent.ns >= c->ping_sent_at.ns) {
         /* A server that has stalled replies to many pings together. Only the first reply
          * counts, so that one stall does not look like a slower path. */

@@ -482,6 +482,14 @@ static void on_join_refused(struct server *s, struct bytes reason)
 {
     const uint64_t hash = hash64(reason);
 
+    if (s->config.limits.max_feature_level < s->config.feature_level &&
+        glob_match(BYTES_OF("ERR * supports feature level *"), reason)) {
+        server_exit(s, 1,
+                    "the cluster refused this server: max-feature-level is %u, but the cluster has "
+                    "a higher feature level, so a downgrade is not possible; remove the setting",
+                    s->config.limits.max_feature_level);
+        return;
+    }
     if (reason.len > 4 && memcmp(reason.at, "ERR ", 4) == 0) {
         server_exit(s, 1, "the cluster refused this server: %.*s", (int)reason.len - 4,
                     (const char *)reason.at + 4);

@@ -18,7 +18,7 @@ for the settings marked *restart*. Defaults are shown after `=`.
 # Each heading with a pattern for the names of its settings. The first match counts.
 GROUPS = {
     "Server and cluster": r"name|data|config|client|peer|http|advertise-.*|join|members-file|zone"
-                          r"|region|replace-lost|removed-exit-code",
+                          r"|region|replace-lost|removed-exit-code|max-feature-level",
     "Authentication": r"(second-)?(password|cluster-secret)-file|initial-users-file|auth-timeout"
                       r"|insecure",
     "TLS": r"tls-.*",

@@ -188,14 +188,15 @@ void diagnosis_put_in_headline(struct diagnosis *d, const struct problem *p)
     d->has_failure = true;
 }
 
-static void move_errors_to_front(struct diagnosis *d)
+static void sort_by_severity(struct diagnosis *d)
 {
     const struct problem *all = (const void *)d->problem_array.at;
     struct buf sorted = buf_new(d->problem_array.mem);
 
-    for (int pass = 0; pass < 2; pass++)
+    for (int pass = 0; pass < 3; pass++)
         for (uint32_t i = 0; i < d->n_problems; i++)
-            if (all[i].is_error == (pass == 0)) buf_put(&sorted, &all[i], sizeof all[i]);
+            if (pass == (all[i].is_error ? 0 : 1 + all[i].is_note))
+                buf_put(&sorted, &all[i], sizeof all[i]);
     buf_free(&d->problem_array);
     d->problem_array = sorted;
     d->problems = (const void *)sorted.at;
@@ -204,7 +205,7 @@ static void move_errors_to_front(struct diagnosis *d)
 void diagnosis_run(struct diagnosis *d)
 {
     problem_rules_evaluate(d);
-    move_errors_to_front(d);
+    sort_by_severity(d);
     if (d->n_keyspaces > 0)
         judge_by_health(d);
     else
@@ -236,7 +237,7 @@ static void put_problem(const struct problem *p, struct buf *out)
 {
     json_open(out, NULL, '{');
     json_add_str(out, "code", problem_types[p->code].code);
-    json_add_str(out, "severity", p->is_error ? "error" : "warning");
+    json_add_str(out, "severity", p->is_error ? "error" : p->is_note ? "info" : "warning");
     json_add_text(out, "kind", p->kind);
     json_add_text(out, "subject", p->name);
     json_add_str(out, "text", p->text);

@@ -20,13 +20,13 @@ enum problem_code {
 
 struct problem_type {
     const char *code, *subject, *text, *remedy;
-    bool is_error, is_client_only;
+    bool is_error, is_note, is_client_only;
 };
 extern const struct problem_type problem_types[PROBLEM_CODES];
 
 struct problem {
     enum problem_code code;
-    bool is_error;
+    bool is_error, is_note;  /* A problem that is neither is a warning. */
     bool fills_memory;       /* The problem explains why the server is at its memory limit. */
     bool is_in_tables;       /* The tables of servers and keyspaces already show the problem. */
     struct bytes kind, name; /* The subject, such as "backup" and "daily". */
@@ -43,6 +43,7 @@ struct problem {
     X(empty_servers) X(rollback_files) X(rollback_unreadable_shards) X(shared_settings) \
     X(mem_clients_normal) X(maxmemory_clients) X(memory_limit) X(maxmemory) \
     X(cluster_secret_fingerprint) X(cluster_secret_second_fingerprint) \
+    X(cluster_feature_level) X(supported_feature_level) X(max_feature_level) \
     X(audit_error) X(audit_lines_lost) \
     X(tls_reload_error) X(password_reload_error) X(cluster_secret_reload_error) \
     X(jobs_reload_error) X(backup_to_fingerprint) X(mirror_from_fingerprint) \
@@ -95,8 +96,8 @@ struct diagnosis {
     const struct health_row *rows;
     uint32_t n_servers, n_keyspaces;
 
-    /* diagnosis_run() sets the remaining fields. Errors precede warnings in `problems`, which has
-     * at most PROBLEMS_LISTED_MAX of each code. */
+    /* diagnosis_run() sets the remaining fields. `problems` has the errors, then the warnings, then
+     * the notes, and at most PROBLEMS_LISTED_MAX of each code. */
     const struct problem *problems;
     uint32_t n_problems, counts[PROBLEM_CODES];
     struct verdict verdict;

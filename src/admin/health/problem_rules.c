@@ -20,10 +20,11 @@ enum {
     DETAIL_TEXT_MAX = 320,
 };
 
-enum { IS_WARNING = false, IS_ERROR = true, IS_SERVER = false, IS_CLIENT = true };
+enum { IS_NOTE = 1, IS_WARNING = 2, IS_ERROR = 4, IS_SERVER = false, IS_CLIENT = true };
 const struct problem_type problem_types[PROBLEM_CODES] = {
 #define PROBLEM(code, severity, subject, observer, text, remedy)                                   \
-    {#code, subject, text, remedy, IS_##severity, IS_##observer},
+    {#code,        subject, text, remedy, IS_##severity & IS_ERROR, IS_##severity & IS_NOTE,       \
+     IS_##observer},
 #include "admin/health/problem.def"
 };
 
@@ -107,6 +108,7 @@ static struct problem *add_problem(struct diagnosis *d, enum problem_code code, 
 
     *p = (struct problem){.code = code,
                           .is_error = type->is_error,
+                          .is_note = type->is_note,
                           .kind = bytes_of_str(type->subject),
                           .name = name};
     const size_t len = expand_template(type->text, values, p->text, HEALTH_SUMMARY_MAX);
@@ -406,6 +408,36 @@ static void check_files(struct diagnosis *d, const struct diagnosis_server *s)
     CHECK_CERTIFICATE(peer_authority, "a peer certificate authority");
 }
 
+/* Adds one problem for the servers on which max-feature-level prevents a higher level or, with
+ * `is_ignored`, for those on which the setting is below the cluster's level. */
+static void check_feature_limits(struct diagnosis *d, bool is_ignored)
+{
+    const struct bytes setting = BYTES_OF("max-feature-level");
+    const struct diagnosis_server *last = NULL;
+    struct name_list servers = {.n = 0};
+    uint64_t level = 0;
+
+    for (uint32_t i = 0; i < d->n_servers; i++)
+        level = max_u64(level, field_number(d->servers[i].cluster_feature_level));
+    for (const struct diagnosis_server *s = d->servers; s < d->servers + d->n_servers; s++) {
+        const uint64_t limit = field_number(s->max_feature_level);
+        if (limit >= field_number(s->supported_feature_level) || (limit < level) != is_ignored)
+            continue;
+        name_list_add(&servers, s->name);
+        last = s;
+    }
+    if (last == NULL) return;
+    struct buf names = buf_new(d->problem_array.mem);
+    name_list_append(&servers, &names);
+    if (is_ignored)
+        ADD(d, feature_limit_ignored, setting, last->max_feature_level, buf_bytes(&names),
+            DETAIL(format_count(level, "")));
+    else
+        ADD(d, upgrade_not_final, setting, last->max_feature_level, buf_bytes(&names),
+            last->supported_feature_level);
+    buf_free(&names);
+}
+
 /* ---- rules for jobs ---- */
 
 /* Names the job that needs the oldest log. Mirrors and imports need none. */
@@ -514,6 +546,8 @@ void problem_rules_evaluate(struct diagnosis *d)
         check_files(d, &d->servers[i]);
         check_retention(d, &d->servers[i]);
     }
+    check_feature_limits(d, true);
+    check_feature_limits(d, false);
     check_replicas(d);
     for (uint32_t i = 0; i < d->n_keyspaces; i++) {
         check_mirror(d, d->keyspaces[i].info);

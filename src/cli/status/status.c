@@ -87,11 +87,15 @@ static void print_problem_list(FILE *out, const struct diagnosis *d, const struc
 
     for (uint32_t i = 0; i < d->n_problems; i++) {
         const struct problem *p = &d->problems[i];
-        char text[sizeof p->text + 8];
-        snprintf(text, sizeof text, "  ! %.*s", shown_len(p), p->text);
+        char text[sizeof p->text + 16];
+        snprintf(text, sizeof text, "  %s %.*s", p->is_note ? "note:" : "!", shown_len(p), p->text);
         if (p->is_in_tables || strcmp(text + 4, d->headline) == 0) continue;
         if (shown++ == 0) fputc('\n', out);
-        print_styled_line(out, opts, p->is_error ? STYLE_ERROR : STYLE_WARNING, 4, text);
+        print_styled_line(out, opts,
+                          p->is_error  ? STYLE_ERROR
+                          : p->is_note ? STYLE_PLAIN
+                                       : STYLE_WARNING,
+                          4, text);
     }
 }
 
@@ -135,8 +139,9 @@ static void print_summary(FILE *out, const struct options *opts, const struct di
 
     /* This changes only the screen, because --json keeps its headline and advice. */
     if (discarded != NULL && !d.has_failure) diagnosis_put_in_headline(&d, discarded);
-    snprintf(text, sizeof text, "%s%s",
-             d.verdict.level == HEALTH_OK && d.n_problems == 0 ? "healthy: " : "", d.headline);
+    const bool is_healthy = d.verdict.level == HEALTH_OK &&
+                            (d.n_problems == 0 || d.problems[0].is_note);
+    snprintf(text, sizeof text, "%s%s", is_healthy ? "healthy: " : "", d.headline);
     print_styled_line(out, opts,
                       d.verdict.level == HEALTH_UNWRITABLE ? STYLE_ERROR
                       : d.has_failure                      ? STYLE_WARNING
@@ -294,7 +299,7 @@ static void print_status_json(FILE *out, const struct cluster_snapshot *snap)
     }
     json_close(&doc, ']');
     json_open(&doc, "attention", '[');
-    for (uint32_t i = 0; i < d->n_problems; i++)
+    for (uint32_t i = 0; i < d->n_problems && !d->problems[i].is_note; i++)
         json_add_text(&doc, NULL,
                       (struct bytes){(const uint8_t *)d->problems[i].text,
                                      (size_t)shown_len(&d->problems[i])});

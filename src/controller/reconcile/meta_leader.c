@@ -14,6 +14,7 @@
 #include "meta/postponement.h"
 #include "meta/users.h"
 #include "meta/withdrawal.h"
+#include "peer/feature_level.h"
 #include "peer/probe.h"
 #include "shard/commit_clock.h"
 
@@ -47,8 +48,8 @@ static void create_cluster_metadata(struct server *s, struct meta_change *change
         set_meta_text(&self.region, s->config.region);
     const struct probes *list = probes_get(s);
     const bool forms = list != NULL && !IS_MUTANT(s->config.mutant, init_serves_early);
-    meta_create_cluster(change, s->identity.cluster, s->config.feature_level, forms ? list->n : 0,
-                        &self, s->config.limits.evict_policy);
+    meta_create_cluster(change, s->identity.cluster, peer_allowed_feature_level(s),
+                        forms ? list->n : 0, &self, s->config.limits.evict_policy);
     if (s->config.initial_users.len > 0)
         meta_users_put_record(change, s->config.initial_users, true);
 }

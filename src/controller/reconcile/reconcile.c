@@ -327,6 +327,11 @@ static void apply_feature_level(struct server *s)
     if (level == s->controller->enforced_feature) return;
     if (s->controller->enforced_feature != 0)
         server_log(s, LOG_INFO, "the cluster is now at feature level %u", level);
+    if (level > s->config.limits.max_feature_level)
+        server_log(s, LOG_WARNING,
+                   "max-feature-level %u has no effect: the cluster is at feature level %u, so a "
+                   "downgrade is not possible; remove the setting",
+                   s->config.limits.max_feature_level, level);
     s->controller->enforced_feature = level;
     peers_refuse_outdated(s);
 }

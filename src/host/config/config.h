@@ -73,7 +73,7 @@ struct config {
     /* The addresses of --join, each formatted by endpoint_format(), separated by commas. */
     char join[CONFIG_PATH_MAX + 1];
     bool replace_lost;
-    uint64_t removed_exit_code;
+    uint64_t removed_exit_code, max_feature_level;
     /* Host name of this machine, or empty if unknown. This is not a setting. */
     char machine_name[CONFIG_HOST_MAX + 1];
     bool http_off; /* `--http off` was given. An empty `http` means the default. */

@@ -128,7 +128,7 @@
  * @property {string} tls_options The quoted TLS options for sennit and redis-cli.
  * @property {Health & {headline: string}} health
  * @property {Thresholds} thresholds The limits beyond which a figure is marked.
- * @property {{code: string, severity: 'error' | 'warning', subject: string, text: string, remedy: string}[]} problems
+ * @property {{code: string, severity: 'error' | 'warning' | 'info', subject: string, text: string, remedy: string}[]} problems
  * @property {{name: string, text: string}[]} differing_settings
  * @property {number[]} bucket_limits_us
  * @property {Server[]} servers

@@ -14,11 +14,11 @@ import { icon, section } from './widgets.js';
 const SHOWN_ELSEWHERE = ['keyspace_unwritable', 'keyspace_degraded', 'server_unreachable'];
 
 /**
- * Returns the problems for the list, the most severe first.
+ * Returns the problems for the list, the most severe first. Notes have their own list.
  * @param {Status} status
  */
 export function listProblems(status) {
-  return status.problems.filter(({ code }) => !SHOWN_ELSEWHERE.includes(code));
+  return status.problems.filter(({ code, severity }) => severity !== 'info' && !SHOWN_ELSEWHERE.includes(code));
 }
 
 /**
@@ -38,6 +38,7 @@ function listSection(status, id, heading, items) {
 export function problemSections({ status }) {
   return [
     listSection(status, 'problems', { title: 'Problems' }, listProblems(status)),
+    listSection(status, 'notes', { title: 'Notes' }, status.problems.filter(({ severity }) => severity === 'info')),
     listSection(status, 'settings', { title: 'Settings that differ', note: 'These should be equal on all servers.' },
       status.differing_settings),
   ];

@@ -3,6 +3,7 @@
 #include "peer/feature_level.h"
 
 #include "base/minmax.h"
+#include "base/mutation.h"
 #include "peer/peer_state.h"
 
 static uint32_t known_cluster_level(const struct server *s)
@@ -35,6 +36,7 @@ void peers_announce_feature_level(struct server *s)
 {
     struct peer_conn *c;
 
+    if (IS_MUTANT(s->config.mutant, level_unannounced)) return;
     for (uint64_t at = 0; (c = hmap_next_value(&s->peer->conns, &at)) != NULL;)
         if (c->state == PEER_UP && c->id.v != 0) ping_announce_level(s, c);
 }

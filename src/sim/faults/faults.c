@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Begins and ends the faults of a run's schedule. plan.h describes each kind of fault. */
 #include "context/context.h"
+#include "peer/feature_level.h"
 #include "sim/checkers/multi/sites.h"
 #include "sim/checkers/raft/checks.h"
 #include "sim/faults/bootstrap.h"
@@ -177,6 +178,18 @@ static void set_wrong_secret(struct world *w, struct machine *m, bool is_wrong)
     world_start_server(w, m->index);
 }
 
+/* Changes max-feature-level as CONFIG SET does. Returns false if that command would fail. */
+static bool set_feature_limit(struct machine *m)
+{
+    struct server *s = m->process->server;
+
+    if (peers_have_passed_feature_level(s, m->feature_level)) return false;
+    s->config.limits.max_feature_level = m->feature_level;
+    peers_announce_feature_level(s);
+    world_schedule_iteration(m);
+    return true;
+}
+
 /* Simulates an upgrade or downgrade by restarting the server with a different supported
  * feature level (data format version). For DOWNGRADE_GRACE_MS after a downgrade, the checker
  * tolerates that the cluster raises its level beyond what this server supports. Other
@@ -193,7 +206,7 @@ static void restart_at_feature_level(struct world *w, struct machine *m, uint32_
     m->feature_level = feature_level;
     m->downgrade_grace_until_ns = is_downgrade ? w->time.now_ns + DOWNGRADE_GRACE_MS * NS_PER_MS
                                                : 0;
-    if (m->process == NULL) return;
+    if (m->process == NULL || (w->plan->limits_feature_level && set_feature_limit(m))) return;
     world_kill_server(w, m->index, false);
     world_start_server(w, m->index);
 }

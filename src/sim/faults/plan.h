@@ -432,6 +432,8 @@ struct plan {
     bool endless_commands;
     /* Odd seeds set hang-timeout to 0, because hang detection hides the slower timeouts. */
     bool varies_hang_timeout;
+    /* All servers run the newest version, and FAULT_UPGRADE changes max-feature-level. */
+    bool limits_feature_level;
     bool corrects_clocks; /* The quiet period corrects the wall clocks, as with PLAN_MULTI. */
     bool contended_reads; /* One client of the workload in cross_shard_contention.c only reads. */
     uint32_t client_memory_bytes; /* maxmemory-clients, or 0 for the default. */

@@ -103,7 +103,7 @@ void world_start_server(struct world *w, uint32_t index)
         .join = index == founder ? (struct bytes){0}
                                  : bytes_of_str(w->machines[founder].peer_address),
         .version = "0.1.0",
-        .feature_level = m->feature_level,
+        .feature_level = w->plan->limits_feature_level ? META_FEATURE_LEVEL_MAX : m->feature_level,
         .region = bytes_of_str(m->region != NULL ? m->region : ""),
         .zone = bytes_of_str(m->zone),
         .without_relay = !is_relay_enabled(w),
@@ -124,6 +124,7 @@ void world_start_server(struct world *w, uint32_t index)
         .host_ctx = w,
         .on_multi_feed = multi_feed_check_record_state,
     };
+    config.limits.max_feature_level = m->feature_level;
     secret_rotation_configure(m, &config);
     bootstrap_add_join_config(w, &config);
     world_log(w, "%s starts, incarnation %" PRIu64 ", %u WAL files", m->name, proc->id, n_files);

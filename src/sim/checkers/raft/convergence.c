@@ -200,6 +200,11 @@ static bool has_feature_level_converged(const struct world *w, struct buf *why)
     for (uint32_t i = 0; i < w->plan->machines; i++)
         if (w->machines[i].was_started && w->machines[i].feature_level < common_level)
             common_level = w->machines[i].feature_level;
+    /* A server whose max-feature-level was lowered too late follows the cluster's level. */
+    for (uint32_t i = 0; w->plan->limits_feature_level && i < w->plan->machines; i++)
+        if (w->machines[i].was_started &&
+            server_feature_level(w->machines[i].process->server) > common_level)
+            common_level++;
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         const struct machine *m = &w->machines[i];
         if (!m->was_started || server_feature_level(m->process->server) == common_level) continue;

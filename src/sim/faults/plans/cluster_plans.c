@@ -182,6 +182,20 @@ static const struct plan plans[] = {
         .n_marks = 7,
     },
     {
+        .name = "feature-limit",
+        .about = "max-feature-level is raised and lowered on running servers: crashes and "
+                 "partitions",
+        .machines = 3, .shards = 1, .faults_ms = 15000,
+        .initial_level = META_FEATURE_LEVEL_MAX - 1, .limits_feature_level = true,
+        .net_min_us = 100, .net_max_us = 20000, .sync_min_us = 100, .sync_max_us = 5000,
+        .faults = {
+            {FAULT_UPGRADE, 3, 7, 5, 2000, 0, 1}, {FAULT_KILL, 0, 2, 50, 5000, 0, 0},
+            {FAULT_PARTITION_ONEWAY, 0, 2, 200, 4000, 0, 0}, {FAULT_DISCONNECT, 0, 2, 0, 0, 0, 0},
+        },
+        .marks = {MARK_ops_completed, MARK_upgrades, MARK_downgrades, MARK_feature_level_raises},
+        .n_marks = 4,
+    },
+    {
         .name = "replace",
         .about = "five servers: one is down long enough to be replaced automatically, "
                  "under load and faults",

@@ -3,7 +3,6 @@ project('sennit', 'c',
     license: 'Apache-2.0',
     meson_version: '>=1.0.0',
     default_options: [
-        'c_std=c17',
         'buildtype=release',
         'optimization=2',
         'debug=true',
@@ -14,8 +13,13 @@ project('sennit', 'c',
 )
 
 cc = meson.get_compiler('c')
+if not cc.version().version_compare({'gcc': '>= 16', 'clang': '>= 22'}.get(cc.get_id(), '< 0'))
+    error('sennit needs GCC 16 or Clang 22 or later, but found @0@ @1@.'.format(cc.get_id(),
+        cc.version()), 'Set CC to such a compiler.')
+endif
 
 add_project_arguments(
+    '-std=c23', # The Meson of Debian 12 has no c_std=c23.
     '-Wconversion',
     '-Wshadow',
     '-Wswitch-enum',
@@ -87,7 +91,7 @@ table_ids = executable('table-ids', 'tools/table_ids.c',
 )
 id_headers = []
 
-is_whole = cc.get_id() == 'gcc' and get_option('b_sanitize') == 'none' and get_option('whole')
+is_whole = get_option('b_sanitize') == 'none' and get_option('whole')
 
 subdir('src')
 
@@ -116,10 +120,13 @@ if is_whole
     hardening = ['-fstack-protector-strong', '-U_FORTIFY_SOURCE', '-D_FORTIFY_SOURCE=2']
     whole += hardening
     whole_link = whole + '-Wl,-z,relro,-z,now'
+    if cc.get_id() == 'clang'
+        whole_link += '-fuse-ld=lld'
+    endif
     trained = get_option('trained')
-    if trained and not (meson.can_run_host_binaries() and
+    if trained and not (cc.get_id() == 'gcc' and meson.can_run_host_binaries() and
             cc.links('int main(void) { return 0; }', args: '-fprofile-generate', name: 'profiling'))
-        message('The training cannot run here, so the server is built without a profile.')
+        message('The training cannot run here or needs GCC, so the server gets no profile.')
         trained = false
     endif
     if trained

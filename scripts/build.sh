@@ -16,7 +16,7 @@ cd "$(dirname "$0")/.."
 
 kind=${1:-release}
 dir=build-$kind
-cc=gcc
+cc=$(scripts/compiler.sh)
 options=()
 targets=()
 # The tsan and clang builds need stack traces but no debugger, and compile faster with -g1.
@@ -43,7 +43,7 @@ tsan)
     targets=(sennit)
     ;;
 clang)
-    cc=clang
+    cc=clang-22
     # The two sanitizer flags save a third of the compile time. The tests stop at the first error
     # anyway, and AddressSanitizer also finds accesses beyond the size of an object. The simple
     # instruction selector (fast-isel) shortens the build further.

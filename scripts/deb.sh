@@ -24,7 +24,7 @@ trap 'rm -rf "$work"' EXIT
 umask 022
 mkdir "$work/sennit"
 # The copies get the current time, which dpkg replaces with the date in debian/changelog.
-(cd "$root" && cp -R -- ./*.md LICENSE NOTICE meson* debian docs packaging src tools "$work/sennit")
+(cd "$root" && cp -R -- ./*.md LICENSE NOTICE meson* debian docs packaging scripts src tools "$work/sennit")
 (cd "$work/sennit" && dpkg-buildpackage --build=binary --no-sign)
 cp "$work"/sennit*_* "$out"
 ls "$out"/sennit*.deb

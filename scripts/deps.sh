@@ -7,23 +7,27 @@
 #
 # The groups are server (to compile only the server), build (to compile and try everything), test,
 # long (for the long tests, in addition to test) and bench. redis-versions.sh installs the optional
-# releases of Redis and Valkey that Debian lacks, and s3-servers.sh the S3 servers.
+# releases of Redis and Valkey that Debian lacks, and s3-servers.sh the S3 servers. The tests also need
+# Node.js 26, which Debian lacks.
 set -euo pipefail
 
 server_packages=(
-    gcc libc6-dev meson ninja-build pkg-config python3
+    libc6-dev meson ninja-build pkg-config python3
     libuv1-dev liburing-dev liblmdb-dev libxxhash-dev libssl-dev liblua5.1-0-dev lua-bitop-dev
     libhttp-parser-dev libzstd-dev librocksdb-dev libcurl4-openssl-dev zlib1g-dev libpcre2-dev
     liblz4-dev
 )
+clang_packages=(clang-22 lld-22 binutils)
+[ "$("$(dirname "$0")/compiler.sh")" != clang-22 ] || server_packages+=("${clang_packages[@]}")
 build_packages=("${server_packages[@]}" libcmocka-dev redis-tools)
 test_packages=(
-    clang clang-tidy clang-format libclang-rt-14-dev lld valgrind
+    "${clang_packages[@]}" clang-tidy-22 clang-format-22 libclang-rt-22-dev valgrind
+    gcc lld # For the helper libraries of the tests, and to link the unit tests.
     redis-server
     python3 python3-pytest python3-pytest-xdist python3-redis python3-django-redis
     python3-celery python3-rq python3-cryptography openssl zstd
     flake8 mypy python3-typeshed # typeshed has the type stubs for python3-redis.
-    nodejs npm php-cli php-redis php-predis ruby ruby-redis
+    php-cli php-redis php-predis ruby ruby-redis
     iproute2 iptables procps btrfs-progs
     systemd docker-compose python3-kubernetes python3-yaml shellcheck yamllint
     prometheus curl # The prometheus package includes promtool.
@@ -73,11 +77,6 @@ if [ "$list_only" = yes ]; then
 fi
 
 is_installed() {
-    case "$1" in
-    # Node.js and npm are often installed without apt, so accept any version on the PATH.
-    nodejs) command -v node >/dev/null && return 0 ;;
-    npm) command -v npm >/dev/null && return 0 ;;
-    esac
     [ "$(dpkg-query -W -f '${db:Status-Status}' "$1" 2>/dev/null)" = installed ]
 }
 

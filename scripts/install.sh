@@ -52,7 +52,7 @@ if command -v dpkg-query >/dev/null; then "$root/scripts/deps.sh" server; fi
 build=$(mktemp -d)
 trap 'rm -rf "$build"' EXIT
 # The warnings of a newer compiler must not prevent an installation.
-meson setup "$build" "$root" --prefix "$prefix" \
+CC=$("$root/scripts/compiler.sh") meson setup "$build" "$root" --prefix "$prefix" \
     -Dtests=false -Dwerror=false -Ddebug=false "${options[@]}"
 ninja -C "$build" ${SENNIT_JOBS:+-j "$SENNIT_JOBS"}
 meson install -C "$build" --no-rebuild --quiet

@@ -3,7 +3,7 @@
 ARG BASE=docker.io/library/debian:12-slim
 
 FROM ${BASE} AS build
-COPY scripts/deps.sh /src/scripts/
+COPY scripts/compiler.sh scripts/deps.sh /src/scripts/
 RUN /src/scripts/deps.sh server
 COPY . /src
 ARG MESON_OPTIONS=

@@ -18,6 +18,8 @@ install_node_packages() {
 # Installs the clients and servers that Debian lacks.
 phase_downloads() {
     local suite
+    expect "Node.js 26 or later is on the PATH" \
+        node -e 'process.exit(+(parseInt(process.versions.node) < 26))'
     for suite in system apps browser; do
         expect "npm ci in tests/$suite" install_node_packages $suite
     done

@@ -8,7 +8,7 @@ sources() {
 
 # Prints one line for each file, instead of one for each difference.
 check_format() {
-    sources | xargs -0 clang-format --dry-run 2>&1 |
+    sources | xargs -0 clang-format-22 --dry-run 2>&1 |
         awk -F: '/^[^ ]+:[0-9]+:[0-9]+: / && !seen[$1]++ { n++; print $1 ", from line " $2 }
             END { exit n > 0 }'
 }
@@ -69,7 +69,7 @@ tidy_sources() {
 # tidy_files FILE... runs clang-tidy, and creates NAME.ok or NAME.bad in $work for each file.
 tidy_files() {
     local out=$work/${1//\//_} file
-    if clang-tidy --quiet -p build-clang ${checks:+"$checks"} "$@" >"$out.log" 2>/dev/null; then
+    if clang-tidy-22 --quiet -p build-clang ${checks:+"$checks"} "$@" >"$out.log" 2>/dev/null; then
         for file; do touch "$work/${file//\//_}.ok"; done
     elif [ $# -gt 1 ]; then
         for file; do tidy_files "$file"; done

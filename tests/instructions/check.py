@@ -46,8 +46,8 @@ def main():
         budget = {title: math.ceil(n * MARGIN) for title, n in counts.items()}
         BUDGET_FILE.write_text(json.dumps(budget, indent=2) + "\n")
     budget = json.loads(BUDGET_FILE.read_text())
-    if platform.machine() != "x86_64" or b"GCC: (Debian 12." not in program.read_bytes():
-        print("The budget is not checked, because it applies only to Debian's GCC 12 on x86-64.")
+    if platform.machine() != "x86_64" or not re.search(rb"GCC: \(.*?\) 16\.", program.read_bytes()):
+        print("The budget is not checked, because it applies only to GCC 16 on x86-64.")
         budget = counts
     failed = [title for title, n in counts.items() if not 0 < n <= budget.get(title, 0)]
     for title, n in counts.items():

@@ -11,7 +11,7 @@ for arg; do [ "$previous" = -o ] && output=$arg; previous=$arg; done
 case $output in
 sennit) exec cp /prebuilt/sennit sennit ;;
 sennit.p/*.o | *_core.a.p/*.o) exec cp /prebuilt/empty.o "$output" ;;
-*) exec gcc "$@" ;;
+*) exec clang-22 "$@" ;;
 esac
 """
 

@@ -74,6 +74,9 @@ class Cache:
         def create(path):
             run(*UNSHARE, "--mount-proc", "debootstrap", "--variant=minbase", suite, path)
             (path / "etc/dpkg/dpkg.cfg.d/no-sync").write_text("force-unsafe-io\n")
+            # As in an installed system. Debian 12 has Clang 22 only among its security updates.
+            (path / "etc/apt/sources.list.d/security.list").write_text(
+                f"deb http://deb.debian.org/debian-security {suite}-security main\n")
             Root(path).run("apt-get clean; apt-get update -qq")
         return self._get(suite, create)
 

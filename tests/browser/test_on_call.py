@@ -134,3 +134,12 @@ def test_a_server_without_data_is_not_called_unreachable(browser, make_cluster):
     browser.open(first.http_url)
     browser.wait_text("#servers", "Running without data")
     assert "sennit cluster replace s3" in browser.wait_text("#health", "running without data")
+
+
+@pytest.mark.slow
+def test_an_upgrade_that_is_not_final_is_a_note(browser, make_cluster):  # noqa: F811
+    cluster = make_cluster(3, http=True, args=["--max-feature-level", "5"])
+    browser.open(cluster[0].http_url)
+    browser.wait_text("#notes", "CONFIG SET max-feature-level 6")
+    browser.wait_text("#health h2", "Healthy")
+    browser.check_clean()

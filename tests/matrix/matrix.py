@@ -13,7 +13,7 @@ import pytest
 
 from clients import Clients
 from cluster import Cluster
-from observers import OBSERVERS
+from observers import LEVEL_5_OBSERVERS, OBSERVERS
 from operations import OPERATIONS
 from testbed import KEYSPACES, PATIENCE_S, Testbed, add_server
 
@@ -25,9 +25,18 @@ DEFAULT_ROWS = {("transaction", "raft"), ("failover", "primary"), ("reshard", "m
                 ("drain", "paxos"), ("change_mode", "whole")}
 
 
+def starts_at_level_5(operation, name):
+    """DOCUMENTS whole needs level 6."""
+    return operation.name == "finalize_upgrade" and name != "whole"
+
+
+def observers_of(operation, name):
+    return LEVEL_5_OBSERVERS if starts_at_level_5(operation, name) else OBSERVERS
+
+
 @contextlib.contextmanager
-def new_testbed(name, seed):
-    with Cluster(0, args=SERVER_ARGS, flips=True) as cluster:
+def new_testbed(name, seed, args=()):
+    with Cluster(0, args=(*SERVER_ARGS, *args), flips=True) as cluster:
         first = add_server(cluster)
         for _ in range(3):
             add_server(cluster, first)
@@ -48,7 +57,7 @@ class Row:
         self.error = None
 
     def run(self):
-        for observer_class in OBSERVERS:
+        for observer_class in observers_of(self.operation, self.keyspace.name):
             observer = self.observers[observer_class.name] = attach(observer_class, self.testbed)
             self.stack.callback(observer.close)
         clients = self.observers[Clients.name]
@@ -77,7 +86,9 @@ def row_fixture(name):
     def row(request):
         operation = request.param
         with contextlib.ExitStack() as stack:
-            testbed = stack.enter_context(new_testbed(name, f"{SEED} {name} {operation.name}"))
+            args = ("--max-feature-level", "5") * starts_at_level_5(operation, name)
+            seed = f"{SEED} {name} {operation.name}"
+            testbed = stack.enter_context(new_testbed(name, seed, args))
             result = Row(operation, testbed, stack)
             try:
                 result.run()
@@ -98,5 +109,6 @@ def cells(name):
     return pytest.mark.parametrize("row,observer", [
         pytest.param(operation, observer.name, id=f"{operation.name}-{observer.name}",
                      marks=[] if (operation.name, name) in DEFAULT_ROWS else [pytest.mark.long])
-        for operation in OPERATIONS if KEYSPACES[name] in operation.modes for observer in OBSERVERS
+        for operation in OPERATIONS if KEYSPACES[name] in operation.modes
+        for observer in observers_of(operation, name)
     ], indirect=["row"], scope="module")

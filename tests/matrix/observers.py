@@ -11,3 +11,7 @@ from status_observer import Status
 # The restricted user comes first, so that the mirror and the continuous backup start with it.
 OBSERVERS = [RestrictedUser, Audit, Events, Tracking, Feed, Mirror, Backup, PointInTime, Export,
              Save, Status, Clients]
+
+# The observers that need no feature of level 6.
+LEVEL_5_OBSERVERS = [RestrictedUser, Audit, Events, Tracking, Feed, Mirror, Backup, PointInTime,
+                     Export, Save, Status, Clients]

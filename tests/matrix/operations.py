@@ -496,6 +496,18 @@ def replace(testbed, keyspace):
 
 
 @operation()
+def finalize_upgrade(testbed, _keyspace):
+    """Raises max-feature-level on each member. The cluster may have level 6 already."""
+    for server in testbed.members:
+        testbed.execute("CONFIG", "SET", "max-feature-level", 6, server=server)
+    for server in testbed.members:
+        eventually(lambda: retry_unless(
+            b"cluster_feature_level:6" in testbed.ask("CLUSTER", "INFO", server=server), server))
+        with testbed.conn(server) as c:
+            assert "downgrade is not possible" in c("CONFIG", "SET", "max-feature-level", 5)
+
+
+@operation()
 def repair(testbed, keyspace):
     """Changes a byte of a value in one server's store, and runs `sennit keyspace check`."""
     key, value = f"{keyspace.name}:public-repaired", testbed.rng.randbytes(16).hex().encode()

@@ -152,7 +152,8 @@ class Testbed:
         for command, reply in zip(commands, replies):
             assert not isinstance(reply, Error), f"{command[:5]!s:.200}: {reply}"
             if command[0] not in ("MULTI", "EXEC", "SELECT", "CLIENT", "FENCE"):
-                has_subcommand = command[0] in ("KEYSPACE", "SERVER", "ACL", "FUNCTION", "LOCK")
+                has_subcommand = command[0] in ("KEYSPACE", "SERVER", "ACL", "FUNCTION", "LOCK",
+                                                "CONFIG")
                 name = "|".join(command[:2 if has_subcommand else 1]).lower()
                 self.executed.append(Executed(name, address))
         return replies

@@ -9,8 +9,10 @@ import subprocess
 import pytest
 
 from cluster import SENNIT, run, wait_until
+from continuous_backup import contents, moment, stamp, write
 from releases import level_5
 from remedies import remedied
+from test_cluster_jobs import wait_past
 from test_upgrade import level_of, spoken_by
 
 LIMIT = ["--max-feature-level", "5"]
@@ -106,3 +108,61 @@ def test_what_the_previous_release_does_with_the_setting(make_cluster, tmp_path)
     server.args = cluster.args
     cluster.restart(server)
     wait_until(lambda: server.ask("GET", "greeting") == b"hello", 60)
+
+
+@pytest.mark.slow
+def test_the_previous_release_continues_a_backup_a_standby_and_a_feed(make_cluster, tmp_path):
+    old, modes = level_5(), ("raft", "multi", "paxos")
+    archive, key = tmp_path / "archive", tmp_path / "key"
+    key.write_text("5a" * 32)
+    env = {"SENNIT_MAX_FEATURE_LEVEL": "5"}
+    source = make_cluster(1, env=env, args=["--backup-to", str(archive),
+                                            "--backup-key-file", str(key)])
+    address = f"127.0.0.1:{source[0].port}"
+    standby = make_cluster(1, env=env, args=["--mirror-from", address])
+    for mode in modes:
+        assert source[0].ask("KEYSPACE", "CREATE", mode, "MODE", mode) == "OK"
+
+    def execute(binary, *args):
+        done = subprocess.run([binary, *map(str, args)], capture_output=True, text=True,
+                              timeout=300, check=False)
+        assert done.returncode == 0, done
+        return done.stdout
+
+    def write_and_follow(binary, word, other_word):
+        execute(binary, "cluster", "wait", "--server", address)
+        for mode in modes:
+            write(source[0], f"SET {mode}:{word} 1", f"SETRANGE {mode}:long 20000 {word}",
+                  f"HSET {mode}:hash {word} 1", f"JSON.SET {mode}:json $ [1]")
+            lines = execute(binary, "feed", mode, "--once", "--server", address,
+                            "--cursor-file", tmp_path / mode)
+            assert f"{mode}:{word}" in lines and f"{mode}:{other_word}" not in lines
+            wait_until(lambda: standby[0].ask("GET", f"{mode}:{word}") == b"1"
+                       and contents(standby[0], mode) == contents(source[0], mode), 90)
+        wait_past(source, "backup-to", time_ms := moment(source[0]))
+        return time_ms, {mode: contents(source[0], mode) for mode in modes}
+
+    states = [write_and_follow(SENNIT, "first", "second")]
+    for cluster in (source, standby):
+        assert cluster[0].terminate() == 0
+        cluster[0].binary = old
+        cluster.restart(cluster[0])
+    states.append(write_and_follow(old, "second", "first"))
+    for time_ms, expected in states:
+        target = make_cluster(1, binary=old)[0]
+        execute(old, "restore", "--server", f"127.0.0.1:{target.port}", "--key-file", key,
+                "--to", stamp(time_ms), archive)
+        assert {mode: contents(target, mode) for mode in modes} == expected
+
+
+@pytest.mark.parametrize("n_servers", [1, 2])
+def test_a_recovery_does_not_finalize_the_upgrade(make_cluster, n_servers):
+    cluster = make_cluster(n_servers, args=LIMIT)
+    survivor = cluster[0]
+    for server in cluster:
+        server.kill9()
+    done = run("recover", "--data", survivor.data, "--yes")
+    assert done.returncode == 0, done
+    cluster.restart(survivor)
+    cluster.wait_writes(survivor)
+    assert level_of(cluster, survivor) == 5

@@ -5,6 +5,7 @@ import pathlib
 import pytest
 
 from cluster import wait_until
+from releases import level_5
 from sites import ARGS, alone, create, gets, meet
 from wire import table
 
@@ -13,8 +14,9 @@ LOG_BYTES_MAX = 8 << 26
 VALUE = b"x" * 100_000
 
 
-def start(make_cluster):
-    cluster = make_cluster(3, args=(*ARGS, "--log-bytes-checkpoint", "32mb"), partitions=True)
+def start(make_cluster, env=None):
+    cluster = make_cluster(3, args=(*ARGS, "--log-bytes-checkpoint", "32mb"), partitions=True,
+                           env=env)
     create(cluster, "m", "SHARDS", 1)
     return cluster
 
@@ -34,8 +36,10 @@ def has_short_log(server):
 
 
 @pytest.mark.long
-def test_uncommitted_entries_survive_without_their_segments(make_cluster):
-    cluster = start(make_cluster)
+@pytest.mark.parametrize("level", ["5", "6"])
+def test_uncommitted_entries_survive_without_their_segments(make_cluster, level):
+    """At level 5, version 0.4.0 reads the log."""
+    cluster = start(make_cluster, {"SENNIT_MAX_FEATURE_LEVEL": level})
     server = cluster.wait_leader()
     wait_until(lambda: server.ask("SET", "k", "committed") == "OK")
     large = bytes(range(256)) * 4000
@@ -49,6 +53,8 @@ def test_uncommitted_entries_survive_without_their_segments(make_cluster):
     server.kill9()
     cluster.others(server)[0].kill9()
     cluster.heal()
+    if level == "5":
+        server.binary = level_5()
     server.start()
     wait_until(lambda: server.ask("GET", "k") == large, 60, "the entry is committed")
     assert server.ask("GET", "m:k") == VALUE

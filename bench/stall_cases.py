@@ -439,7 +439,8 @@ UNMEASURED = {reason: names.split() for reason, names in {
         acl|deluser acl|getuser acl|list acl|users acl|cat acl|log acl|dump acl|restore config|set
         config|rewrite config|reload command|list cluster|keyslot script|load script|flush
         function|load function|restore function|delete function|flush function|list function|dump
-        function|stats lock|list vset vdel conflicts slowlog|get slowlog|reset latency|histogram""",
+        function|stats lock|list vset vdel conflicts slowlog|get slowlog|reset latency|histogram
+        hotkeys|start hotkeys|stop hotkeys|get hotkeys|reset""",
     "the data, in a protocol between servers or with a tool": """txdump txfilter txresult sync
         backup|begin backup|fix backup|next mirror|apply mirror|write mirror|load mirror|store""",
 }.items()}

@@ -8,6 +8,7 @@
 
 #include "admin/admin.h"
 #include "admin/eviction.h"
+#include "admin/hotkeys.h"
 #include "admin/prometheus.h"
 #include "admin/scrub.h"
 #include "base/json.h"

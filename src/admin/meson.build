@@ -8,6 +8,8 @@ core_sources += files(
     'config.c',
     'dispatch/dispatch.c',
     'dispatch/large_query.c',
+    'health/hot_shard.c',
+    'hotkeys.c',
     'eviction.c',
     'health/availability.c',
     'health/diagnosis.c',

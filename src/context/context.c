@@ -259,6 +259,7 @@ void context_free(struct server *s)
     acl_log_trim(s, 0);
     event_log_free(s);
     keyspace_stats_free(s);
+    hotkeys_free(&s->hotkeys, s->mem);
     rtt_table_free(&s->rtts);
     hmap_free(&s->jobs);
     hmap_free(&s->groups);

@@ -35,6 +35,7 @@
 #include "context/keyspace_stats.h"
 #include "context/latency.h"
 #include "context/notice.h"
+#include "data/usage/hotkeys.h"
 #include "meta/meta.h"
 #include "shard/notifications.h"
 #include "shard/replica/replica_budget.h"
@@ -239,6 +240,7 @@ struct server {
     struct shard_rate_limit transfer_rate;
     struct replica_budget replica_budget;
     struct keyspace_stats_table keyspace_stats;
+    struct hotkeys hotkeys;
     struct shard_work_budget work;
     struct notifications notifications;
     struct script_cache *scripts; /* The script cache (script/cache.h). */

@@ -153,6 +153,8 @@ core_sources += files(
     'types/stream_type.c',
     'types/string_type.c',
     'types/type_table.c',
+    'usage/hotkeys.c',
+    'usage/top_keys.c',
     'usage/usage.c',
 )
 

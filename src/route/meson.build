@@ -10,6 +10,7 @@ core_sources += files(
     'lifecycle/departure.c',
     'fanout/fanout.c',
     'request/fetch_wait.c',
+    'request/forward_measure.c',
     'request/leader_transfer.c',
     'request/nearby.c',
     'outage.c',

@@ -69,6 +69,10 @@ struct route_group {
     /* Number of cross-shard transactions coordinated by this server that wait because
      * another transaction has locked some of their keys in this shard. */
     uint32_t n_blocked_txns;
+    /* The local replica's shard_command_count() at the last report_sample_load(), and its rate since
+     * the sample before. */
+    uint64_t n_sampled_commands;
+    uint32_t commands_per_s;
 };
 
 /* Evaluates one command at the leader of the meta shard. Writes the metadata change to
@@ -157,6 +161,7 @@ struct route {
     /* Running computations of replica checksums (KEYSPACE DIGEST) that other servers have
      * requested. */
     struct digest_job *digests;
+    struct instant load_sampled_at; /* See report_sample_load(). */
     /* When another server last forwarded a request to this server. */
     struct instant last_peer_request_at;
     struct departure departure;

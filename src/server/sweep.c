@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Runs the sweep, which is the periodic check for timeouts and expired keys, every SWEEP_MS. Also
  * removes expired keys between two sweeps if the sweeps fall behind. */
+#include "admin/hotkeys.h"
 #include "admin/scrub.h"
 #include "admin/sentinel_events.h"
 #include "base/dlist.h"
@@ -10,6 +11,7 @@
 #include "feed/feed.h"
 #include "peer/clock_sync.h"
 #include "route/outage.h"
+#include "route/stats/report.h"
 #include "server/access_reports.h"
 #include "server/lifecycle.h"
 #include "shard/multi/conflict_log.h"
@@ -135,6 +137,8 @@ void sweep_run_if_due(struct server *s)
     feed_sweep(s);
     pubsub_sweep(s);
     sentinel_events_on_sweep(s);
+    hotkeys_on_sweep(s);
+    report_sample_load(s);
     outage_on_iteration(s);
     if (s->wal_open && s->meta.cluster.feature_level >= META_FEATURE_WAL_SUMMARY)
         wal_enable_summaries(s->wal);

@@ -85,6 +85,16 @@ bool shard_is_corrupt(const struct shard *s)
     return c.count > 0 || c.has_missing_records || c.is_halted;
 }
 
+void shard_set_hotkeys(struct shard *s, struct hotkeys *hotkeys)
+{
+    s->config.hotkeys = hotkeys;
+}
+
+uint64_t shard_command_count(const struct shard *s)
+{
+    return s->n_commands;
+}
+
 bool shard_is_halted(const struct shard *s)
 {
     return store_corruption_status(s->store).is_halted;

@@ -16,6 +16,7 @@ core_sources += files(
     'txn/entry_time.c',
     'replica/admission.c',
     'replica/evaluate.c',
+    'replica/measure.c',
     'replica/watch.c',
     'replica/expiry.c',
     'replica/feed_source.c',

@@ -57,6 +57,7 @@ struct shard_config {
     struct shard_counts *counts;    /* Counters to update; may be NULL. */
     struct shard_work_budget *work; /* NULL if applying has no budget. */
     struct replica_budget *budget;  /* Shared by the server's MODE multi replicas. */
+    struct hotkeys *hotkeys;        /* NULL unless HOTKEYS is tracking. */
     /* Receives keyspace events and changed keys; may be NULL. */
     struct notifications *notifications;
     struct script_cache *scripts; /* The server's script cache. */
@@ -276,6 +277,10 @@ struct shard_watch {
     struct log_index change;
 };
 
+/* Changes shard_config.hotkeys. */
+void shard_set_hotkeys(struct shard *s, struct hotkeys *hotkeys);
+/* Returns the number of commands that this replica has evaluated since it was started. */
+uint64_t shard_command_count(const struct shard *s);
 /* Returns whether the shard is evaluating the request with this ticket in steps, so that a retry
  * would be refused. */
 bool shard_is_evaluating(const struct shard *s, uint64_t ticket);

@@ -25,6 +25,7 @@
 
 #include "base/heap.h"
 #include "base/hmap.h"
+#include "data/usage/hotkeys.h"
 #include "replication/raft/raft.h"
 #include "shard/resend_window.h"
 #include "shard/shard.h"
@@ -335,6 +336,7 @@ struct shard_evaluation {
     bool must_confirm_leader;
     /* The request was abandoned, because it is too large for one step (steps.h). */
     bool is_too_large;
+    struct hotkeys_batch measured; /* See replica/measure.h. */
 };
 
 /* Lets EXEC notice that a watched key was created and deleted again (absent_keys.c). */
@@ -495,6 +497,7 @@ struct shard {
     struct shard_relog *relog; /* NULL unless the log has lost entries (replica/relog.h). */
 
     struct shard_evaluation eval;
+    uint64_t n_commands; /* See shard_command_count(). */
     struct shard_next_entry next_entry;
     struct shard_commit_clock commit_clock;
     struct shard_apply apply;

@@ -61,6 +61,8 @@ struct shard_steps {
     bool is_resting;
     struct instant rests_until;
     bool wakes_requests; /* The waiting requests should be retried. */
+    /* For replica/measure.h: the total time between steps, and the end of the last step. */
+    uint64_t suspended_ns, suspended_at_ns;
 };
 
 /* Makes the commands of the current request stop, and set s->eval.is_too_large, after the work that

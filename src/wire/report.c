@@ -4,7 +4,7 @@
 
 #include "wire/status_record.h"
 
-enum { ROLE_HAS_MIRROR = 64, ROLE_HAS_USAGE = 128 };
+enum { ROLE_HAS_LOAD = 32, ROLE_HAS_MIRROR = 64, ROLE_HAS_USAGE = 128 };
 
 static bool has_keyspace_field(enum report_kind kind)
 {
@@ -71,6 +71,7 @@ void report_put_row(struct buf *out, enum report_kind kind, const struct report_
     check(row->role >= REPORT_LEADER && row->role < REPORT_ROLE_END);
     check(row->problem.len <= REPORT_PROBLEM_MAX);
     buf_put_u8(out, (uint8_t)(row->role | (row->has_usage ? ROLE_HAS_USAGE : 0) |
+                              (row->commands_per_s > 0 ? ROLE_HAS_LOAD : 0) |
                               (row->mirror.state != MIRROR_NONE ? ROLE_HAS_MIRROR : 0)));
     buf_put_u32(out, row->leader.v);
     buf_put_u64(out, row->term.v);
@@ -78,6 +79,7 @@ void report_put_row(struct buf *out, enum report_kind kind, const struct report_
     buf_put_u64(out, row->commit.v);
     buf_put_u64(out, row->keys);
     buf_put_blob(out, row->problem);
+    if (row->commands_per_s > 0) buf_put_u32(out, row->commands_per_s);
     if (has_mode_stats(row->role)) buf_put_blob(out, row->mode_stats);
     if (row->mirror.state != MIRROR_NONE) put_mirror(out, &row->mirror);
     if (!row->has_usage) return;
@@ -201,13 +203,14 @@ static bool get_replica_row(struct cursor *in, struct report_row *row)
 
     if (!get_u8(in, &role)) return false;
     row->has_usage = (role & ROLE_HAS_USAGE) != 0;
-    const bool has_mirror = (role & ROLE_HAS_MIRROR) != 0;
-    role &= ROLE_HAS_MIRROR - 1;
+    const bool has_mirror = (role & ROLE_HAS_MIRROR) != 0, has_load = (role & ROLE_HAS_LOAD) != 0;
+    role &= ROLE_HAS_LOAD - 1;
     if (role < REPORT_LEADER || role >= REPORT_ROLE_END) return false;
     row->role = (enum report_role)role;
     return get_u32(in, &row->leader.v) && get_u64(in, &row->term.v) &&
            get_u64(in, &row->applied.v) && get_u64(in, &row->commit.v) && get_u64(in, &row->keys) &&
            get_blob(in, &row->problem) && row->problem.len <= REPORT_PROBLEM_MAX &&
+           (!has_load || (get_u32(in, &row->commands_per_s) && row->commands_per_s > 0)) &&
            get_mode_stats(in, row) && (!has_mirror || get_mirror(in, &row->mirror)) &&
            (!row->has_usage || get_usage(in, &row->usage));
 }

@@ -25,6 +25,9 @@
  *               If the keyspace has MAXMEMORY or EVICT (from feature level 4), 128 is added
  *               to the role, and the row ends with
  *                 varint data_bytes  varint limit_bytes  varint evicted
+ *               If the replica has evaluated commands recently (from feature level 6), 32 is
+ *               added to the role, and `problem` is followed by
+ *                 u32 commands_per_s
  *               A site's row ends with a blob `mode_stats`:
  *                 u64 n_tombstones  u64 oldest_tombstone_ms  u32 waits_for
  *                 u64 conflicts  u64 recent_conflicts
@@ -63,6 +66,7 @@
 enum { REPORT_VERSION = 1, REPORT_ROWS_MAX = 16384, REPORT_PROBLEM_MAX = 255 };
 /* The feature level from which reports may contain status records. */
 enum { REPORT_STATUS_FEATURE = 4 };
+enum { REPORT_LOAD_FEATURE = 6 }; /* Rows may contain `commands_per_s`. */
 #define REPORT_ALL UINT32_MAX
 
 enum report_kind {
@@ -150,6 +154,7 @@ struct report_row {
     /* Extra statistics of a MODE multi replica (REPORT_SITE) or MODE paxos replica
      * (REPORT_ACCEPTOR). Decode them with report_decode_site() or report_decode_acceptor(). */
     struct bytes mode_stats;
+    uint32_t commands_per_s; /* The commands that the replica has evaluated in the last seconds. */
     bool has_usage;
     struct report_usage usage;
     struct mirror_progress mirror; /* Sent unless the state is MIRROR_NONE. */

@@ -2,6 +2,7 @@
 """The observers of the feature matrix and the soak test, in the order in which they attach."""
 from clients import Clients
 from feed_observer import Feed
+from hot_keys_observer import HotKeys
 from mirror_observer import Mirror
 from push_observers import Events, Tracking
 from restore_observers import Backup, Export, PointInTime, Save
@@ -10,7 +11,7 @@ from status_observer import Status
 
 # The restricted user comes first, so that the mirror and the continuous backup start with it.
 OBSERVERS = [RestrictedUser, Audit, Events, Tracking, Feed, Mirror, Backup, PointInTime, Export,
-             Save, Status, Clients]
+             Save, Status, HotKeys, Clients]
 
 # The observers that need no feature of level 6.
 LEVEL_5_OBSERVERS = [RestrictedUser, Audit, Events, Tracking, Feed, Mirror, Backup, PointInTime,

@@ -108,6 +108,12 @@ def plant_status(testbed, _, monkeypatch):
     return "key counts"
 
 
+def plant_hot_keys(testbed, observer, monkeypatch):
+    monkeypatch.setattr(observer, "restart_tracking", lambda c: c("HOTKEYS", "STOP"))
+    monkeypatch.setattr(observer, "client_keyspaces", lambda: ["unseen"])
+    return "raft:hot-"
+
+
 def plant_clients(testbed, observer, _):
     testbed.execute("INCR", observer.counters[0].key)
     return "wrong data"

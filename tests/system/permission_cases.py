@@ -101,7 +101,9 @@ WITHOUT_KEYS = {
         "pubsub|shardchannels pubsub|shardnumsub punsubscribe quit randomkey readonly readwrite "
         "reset role script|flush script|kill sentinel|masters sentinel|myid server|init "
         "server|list session|token shard|list slowlog|len slowlog|reset sunsubscribe time "
-        "unsubscribe unwatch backup|list config|reload save lastsave",
+        "unsubscribe unwatch backup|list config|reload save lastsave "
+        "hotkeys|get hotkeys|reset hotkeys|stop",
+    "METRICS 1 NET DURATION 1": "hotkeys|start",
     "none": "acl|deluser acl|getuser acl|restore auth backup|hold client|caching client|no-evict "
             "client|no-touch client|pause client|reply client|request client|setname "
             "client|unblock cluster|keyslot echo failover function|delete function|load "

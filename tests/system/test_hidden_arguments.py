@@ -37,7 +37,7 @@ AUDITED = set("""
     acl|deluser acl|dryrun acl|getuser acl|log acl|setuser client|kill client|list client|no-evict
     client|pause client|unblock config|get config|set latency|histogram latency|history
     latency|reset sentinel|get-master-addr-by-name sentinel|master sentinel|replicas
-    sentinel|sentinels sentinel|slaves shutdown slowlog|get""".split())
+    sentinel|sentinels sentinel|slaves shutdown slowlog|get hotkeys|start""".split())
 CHANNELS = set("""publish spublish subscribe psubscribe ssubscribe unsubscribe punsubscribe
     sunsubscribe""".split())
 

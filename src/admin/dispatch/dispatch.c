@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Dispatches the administrative commands, and implements ROLE. */
 #include "admin/admin.h"
+#include "admin/hotkeys.h"
 #include "admin/status/registration_status.h"
 #include "controller/bootstrap.h"
 #include "route/request/authorize.h"

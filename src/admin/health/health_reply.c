@@ -2,6 +2,7 @@
 /* Writes the rows of KEYSPACE HEALTH, and the sentence that summarizes a keyspace's health. */
 #include "admin/health/facts.h"
 #include "admin/health/health.h"
+#include "admin/health/hot_shard.h"
 #include "admin/health/regions.h"
 
 static void append_failure_sentence(const struct health *h, const char *since, struct buf *out)
@@ -45,9 +46,13 @@ void health_reply_row(struct server *s, const struct gather *g, const struct hea
                       enum remedy_reader reader, struct reply *r)
 {
     struct buf text = buf_new(s->mem);
+    struct hot_shard hot;
+    /* The load of an unavailable shard is unknown. */
+    const bool is_hot = h->keyspace != NULL && g != NULL && h->row.level != HEALTH_UNWRITABLE &&
+                        hot_shard_find(s, g, h->keyspace, &hot);
 
     health_append_sentence(h, s->wall, &text);
-    reply_map(r, 15);
+    reply_map(r, is_hot ? 19 : 15);
     reply_map_field_str(r, "name", h->row.name);
     reply_map_field_int(r, "level", h->row.level);
     reply_map_field_int(r, "readable", h->row.readable);
@@ -67,5 +72,11 @@ void health_reply_row(struct server *s, const struct gather *g, const struct hea
     regions_write_health_fields(s, g, h->keyspace, r);
     reply_map_field_str(r, "cause", h->row.cause);
     reply_map_field_bytes(r, "more_commands", commands);
+    if (is_hot) {
+        reply_map_field_int(r, "hot_shard", hot.group.v);
+        reply_map_field_uint(r, "hot_shard_percent", hot.percent);
+        reply_map_field_uint(r, "hot_shard_commands_per_sec", hot.commands_per_s);
+        reply_map_field_str(r, "hot_shard_server", hot.server->name.at);
+    }
     buf_free(&text);
 }

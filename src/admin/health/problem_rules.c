@@ -201,6 +201,19 @@ static uint32_t find_server(const struct diagnosis *d, struct bytes name)
     return i;
 }
 
+/* Names the server that executes most of the shard's commands, because HOTKEYS measures one server. */
+static void check_hot_shard(struct diagnosis *d, uint32_t i)
+{
+    const struct bytes health = d->keyspaces[i].health;
+
+    if (fact_number(health, "hot_shard") < 0) return;
+    const uint32_t server = find_server(d, fact_text(health, "hot_shard_server"));
+    if (server < d->n_servers)
+        ADD(d, hot_shard, fact_text(health, "name"), NUMBER(health, "hot_shard"),
+            NUMBER(health, "hot_shard_percent"), NUMBER(health, "hot_shard_commands_per_sec"),
+            d->servers[server].name, fact_text(d->servers[server].row, "client"));
+}
+
 /* Adds the problem or the lag of a replica on a reachable server. check_health() covers the
  * problems of replicas that execute writes, unless their keyspace never tolerates a failure. */
 static void check_replica(struct diagnosis *d, struct bytes replica)
@@ -552,5 +565,6 @@ void problem_rules_evaluate(struct diagnosis *d)
     for (uint32_t i = 0; i < d->n_keyspaces; i++) {
         check_mirror(d, d->keyspaces[i].info);
         check_regions(d, i);
+        check_hot_shard(d, i);
     }
 }

@@ -12,7 +12,8 @@
 #define THRESHOLDS(X) \
     X(replica_lag_entries, 1000) X(replica_lag_ms, 10000) X(tombstone_age_ms, 60000) \
     X(job_lag_ms, REGISTRATION_LAG_WARN_MS) X(mirror_delay_ms, 15000) X(retention_percent, 75) \
-    X(sync_us, 102400) X(used_percent, 90) X(errors_percent, 1)
+    X(sync_us, 102400) X(used_percent, 90) X(errors_percent, 1) \
+    X(hot_shard_commands_per_s, 500)
 /* clang-format on */
 
 #define DECLARE_THRESHOLD(name, value) THRESHOLD_##name = (value),

@@ -182,6 +182,7 @@ struct shard_config reconcile_shard_config(struct server *s, struct group_id gro
         .counts = &keyspace_stats_of_group(s, group)->shards,
         .work = &s->work,
         .budget = &s->replica_budget,
+        .hotkeys = s->hotkeys.is_active ? &s->hotkeys : NULL,
         .notifications = is_meta ? NULL : &s->notifications,
         .scripts = s->scripts,
         .meta = &s->meta,

@@ -2,6 +2,7 @@
 /* Handles requests that other servers forward to this server, and the replies to requests
  * that this server has forwarded. See request.h. */
 #include "route/outage.h"
+#include "route/request/forward_measure.h"
 #include "route/request/nearby.h"
 #include "route/request/reply_flow.h"
 #include "route/request/request_internal.h"
@@ -68,8 +69,8 @@ bool request_on_forwarded(struct server *s, const struct peer_message *message)
 /* Finishes a request with a peer's reply. A large reply for a client is not copied: it is
  * passed as a reference to the receive buffer `block`. Tasks and internal requests parse
  * the reply, so they always get it in reply->bytes. */
-static void finish_with_peer_reply(struct server *s, struct request *r,
-                                   const struct forward_reply *reply, struct block *block)
+static inline void finish_with_peer_reply(struct server *s, struct request *r,
+                                          const struct forward_reply *reply, struct block *block)
 {
     struct forward_reply out = *reply;
 
@@ -82,6 +83,16 @@ static void finish_with_peer_reply(struct server *s, struct request *r,
         out.bytes.len = 0;
     }
     request_finish(s, r, &out, ERROR_NONE);
+}
+
+static NOT_INLINED void finish_and_measure(struct server *s, struct request *r,
+                                           const struct forward_reply *reply, struct block *block)
+{
+    struct hotkeys_batch batch = forward_measure_begin(s, r, reply->bytes);
+    const uint64_t start_ns = hotkeys_now_ns(&s->hotkeys);
+
+    finish_with_peer_reply(s, r, reply, block);
+    forward_measure_end(s, &batch, start_ns);
 }
 
 /* Updates the presumed leader from the reply to `r`. */
@@ -157,7 +168,10 @@ static void handle_forward_reply(struct server *s, struct server_id from,
         return;
     }
     reply_flow_record_reply_size(r, reply);
-    finish_with_peer_reply(s, r, reply, block);
+    if (UNLIKELY(s->hotkeys.is_active))
+        finish_and_measure(s, r, reply, block);
+    else
+        finish_with_peer_reply(s, r, reply, block);
 }
 
 bool request_on_reply(struct server *s, const struct peer_message *message)

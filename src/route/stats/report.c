@@ -18,6 +18,7 @@
 
 enum {
     DIGESTS_WAIT_MS = 60000,
+    LOAD_SAMPLE_MS = 3000,
     /* A status report counts the tombstones (records of deleted keys) in this server's
      * MODE multi replicas. Counting stops at this total over all replicas. */
     TOMBSTONES_COUNTED_MAX = 100000,
@@ -276,6 +277,23 @@ static void encode_acceptor_details(const struct server *s, const struct meta_sh
             buf_put_u32(out, shard->voters[i].v);
 }
 
+void report_sample_load(struct server *s)
+{
+    const uint64_t elapsed_ms = (s->now.ns - s->route->load_sampled_at.ns) / NS_PER_MS;
+
+    if (elapsed_ms < LOAD_SAMPLE_MS) return;
+    s->route->load_sampled_at = s->now;
+    for (uint32_t i = 0; i < s->n_groups; i++) {
+        const struct group_state *gs = s->all_groups[i];
+        const uint64_t n = gs->shard != NULL ? shard_command_count(gs->shard) : 0;
+        /* The count starts again if the replica is replaced. */
+        const uint64_t before = n < gs->route->n_sampled_commands ? 0
+                                                                  : gs->route->n_sampled_commands;
+        gs->route->commands_per_s = (uint32_t)((n - before) * 1000 / elapsed_ms);
+        gs->route->n_sampled_commands = n;
+    }
+}
+
 uint32_t report_local_replicas(struct server *s, uint32_t keyspace, struct report_row **rows,
                                struct buf *details)
 {
@@ -290,6 +308,8 @@ uint32_t report_local_replicas(struct server *s, uint32_t keyspace, struct repor
         const size_t at = details->len;
         *row = build_replica_row(s, gs);
         if (shard == NULL) continue;
+        if (s->meta.cluster.feature_level >= REPORT_LOAD_FEATURE)
+            row->commands_per_s = gs->route->commands_per_s;
         add_usage_to_row(s, shard, gs, row);
         add_mirror_to_row(s, shard, gs, row);
         if (row->role == REPORT_SITE)

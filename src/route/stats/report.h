@@ -51,6 +51,8 @@ uint32_t report_local_replicas(struct server *s, uint32_t keyspace, struct repor
 /* Returns the statistics of this server's MODE paxos replica of the group, for its status
  * report. The result does not include which other servers the replica can reach. */
 struct report_acceptor report_paxos_stats(const struct server *s, const struct group_state *gs);
+/* Updates report_row.commands_per_s of the local replicas every few seconds. Called periodically. */
+void report_sample_load(struct server *s);
 /* Frees the rows from report_local_replicas() or digest_job_get_rows(). */
 void report_rows_free(struct server *s, struct report_row *rows, uint32_t n);
 /* Sends the finished hashes of replica data (digests) to the servers that requested

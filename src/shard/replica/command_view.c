@@ -586,6 +586,8 @@ static enum error_code view_check_script_key(void *ctx, struct bytes key, bool w
         s->next_entry.is_open = true;
         evaluation_begin_entry(s, q->now);
     }
+    if (UNLIKELY(s->config.hotkeys != NULL))
+        hotkeys_add_undeclared_key(s->config.hotkeys, &s->eval.measured, key);
     if (txn_delays_script_key(s, key, writes))
         s->eval.refusal = SHARD_KEYS_LOCKED;
     else if (q->read != READ_ANY && mode_has(s, CAPABILITY_LOGS_EXPIRY) &&

@@ -18,6 +18,7 @@
 #include "shard/replica/absent_keys.h"
 #include "shard/replica/corruption.h"
 #include "shard/replica/fetch.h"
+#include "shard/replica/measure.h"
 #include "shard/replica/repair.h"
 #include "shard/replica/shard_internal.h"
 #include "shard/reshard/hooks.h"
@@ -247,6 +248,23 @@ static void record_request_usage(struct shard *s, const struct usage_scope *usag
         usage_record(usage, COMMAND_CLIENT_REQUEST, USAGE_REQUEST_ID);
 }
 
+/* Runs `call`, which is command `i` of the request. */
+static inline void run_one_command(struct shard *s, const struct shard_request *q, uint32_t i,
+                                   const struct command_call *call)
+{
+    s->eval.read_time.ms = (call->command->flags & CF_WRITE) != 0 ? 0 : q->now.ms;
+    if (UNLIKELY(s->notify.events != NULL)) {
+        if (i == 0) s->notify.events->origins = cursor_of(q->origins);
+        event_begin_command(s->notify.events);
+    }
+    if (s->evict.access_history != NULL) access_begin_command(s);
+    s->n_commands++;
+    if (UNLIKELY(s->config.hotkeys != NULL))
+        measure_run_command(s, call);
+    else
+        command_run(call);
+}
+
 static bool run_commands(struct shard *s, const struct shard_request *q, struct reply *reply,
                          bool may_write_now)
 {
@@ -258,12 +276,13 @@ static bool run_commands(struct shard *s, const struct shard_request *q, struct 
     bool stopped = false;
     if (may_write_now && shard_request_has_flag(q, CF_WRITE) && UNLIKELY(shard_is_corrupt(s)))
         corruption_replace_keys(s, q);
-    if (UNLIKELY(s->notify.events != NULL)) s->notify.events->origins = cursor_of(q->origins);
-    if (q->is_exec) reply_array(reply, q->n_commands);
     s->eval.n_hits = s->eval.n_misses = 0;
     const struct kv_deferral outer = begin_deferral(s, q);
     const int64_t work_max = steps_limit_request(s);
-    if (UNLIKELY(q->is_exec || q->request_id.len > 0)) record_request_usage(s, &usage, q);
+    if (UNLIKELY(q->is_exec || q->request_id.len > 0)) {
+        if (q->is_exec) reply_array(reply, q->n_commands);
+        record_request_usage(s, &usage, q);
+    }
     for (uint32_t i = 0; i < q->n_commands && !stopped && !corruption_was_encountered(s); i++) {
         const size_t at = reply->out->len;
         const struct command_call call = {
@@ -294,10 +313,7 @@ static bool run_commands(struct shard *s, const struct shard_request *q, struct 
             .full_error = out_of_space_error(s, q),
             .aborted = &stopped,
         };
-        s->eval.read_time.ms = (q->commands[i]->flags & CF_WRITE) != 0 ? 0 : q->now.ms;
-        if (UNLIKELY(s->notify.events != NULL)) event_begin_command(s->notify.events);
-        if (s->evict.access_history != NULL) access_begin_command(s);
-        command_run(&call);
+        run_one_command(s, q, i, &call);
         if (UNLIKELY(s->eval.is_too_large)) break;
         stopped |= fails_import(q, reply->out, at) || aborts_request(&call, at);
         /* A command in a shared entry stops only to wait, and has then changed
@@ -308,6 +324,7 @@ static bool run_commands(struct shard *s, const struct shard_request *q, struct 
             rollback_request(s, q, reply->out, start, at);
     }
     end_deferral(s, outer);
+    if (UNLIKELY(s->eval.measured.n_commands > 0)) measure_end_request(s);
     /* A request that could not be stopped at its limit has a raised counter, and the difference
      * wraps around to a huge amount of work. */
     steps_charge_request(s->config.budget, q,

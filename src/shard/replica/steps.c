@@ -6,6 +6,7 @@
 #include "base/mutation.h"
 #include "base/unwind.h"
 #include "data/caller.h"
+#include "shard/replica/measure.h"
 #include "shard/replica/replica_budget.h"
 #include "shard/replica/shard_internal.h"
 #include "shard/reshard/hooks.h"
@@ -274,7 +275,9 @@ static bool run_step(struct shard *s, struct large_request *r, bool has_caller)
     set_suspended(s, false);
     swap_shared_state(s, r);
     s->view.is_in_steps = true;
+    measure_on_resumed(s);
     const bool has_ended = coroutine_resume(r->coroutine, steps_work_max(s));
+    measure_on_suspended(s);
     s->view.is_in_steps = false;
     swap_shared_state(s, r);
     set_suspended(s, !has_ended);
@@ -334,6 +337,7 @@ static void undo_evaluation(struct shard *s)
     struct large_request *r = s->steps.request;
 
     set_suspended(s, false);
+    hotkeys_discard_batch(&s->eval.measured);
     if (!IS_MUTANT(s->config.mutant, site_cancel_keeps_changes, leader_cancel_keeps_changes,
                    paxos_cancel_keeps_changes))
         evaluation_undo_suspended(s, &r->q, &r->reply_bytes);

@@ -15,7 +15,7 @@ static const struct report_row replicas[] = {
      .commit = {9},
      .keys = 3},
     {.group = {5}, .role = REPORT_LEADER, .leader = {1}, .problem = {(const uint8_t *)"is ill", 6}},
-    {.group = {UINT32_MAX}, .role = REPORT_LEARNER, .keys = UINT64_MAX},
+    {.group = {UINT32_MAX}, .role = REPORT_LEARNER, .keys = UINT64_MAX, .commands_per_s = 70000},
 };
 
 static const struct report_row digests[] = {
@@ -93,6 +93,7 @@ static void replica_rows_round_trip_and_reject_wrong_length(void **state)
         assert_int_equal(row.commit.v, replicas[i].commit.v);
         assert_int_equal(row.keys, replicas[i].keys);
         assert_true(bytes_equal(row.problem, replicas[i].problem));
+        assert_int_equal(row.commands_per_s, replicas[i].commands_per_s);
     }
     assert_rejects_wrong_length(&b);
     buf_free(&b);

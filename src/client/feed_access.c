@@ -109,7 +109,7 @@ void feed_access_execute(struct server *s, struct client *c, enum feed_access ac
     else if (c->lookup_state == LOOKUP_DONE && c->lookup_failure == ERROR_NOLEADER)
         client_reply_error_code(s, &c->client_ctx, ERROR_NOLEADER);
     else if (command->id == COMMAND_KEYSPACE_FEED)
-        feed_list_streams(s, &c->client_ctx, args[2]);
+        feed_list_streams(s, &c->client_ctx, args, n_args);
     else
         feed_execute_command(s, &c->client_ctx, command, args, n_args);
 }

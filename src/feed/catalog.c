@@ -103,6 +103,7 @@ static void put_stream(const struct catalog_writer *w, const struct meta_keyspac
     struct buf *list = &w->out->streams;
 
     name.form = feed_job_form(w->job);
+    name.prefixes = w->job->query.prefixes;
     if (list->len == 0)
         buf_put_u8(list, '[');
     else

@@ -25,12 +25,13 @@ static void reply_mode_error(struct server *s, struct client_ctx *c, struct byte
         error_format(ERROR_FEED_MODE, NULL, (struct error_keyspace){k->name.at, "paxos"}, text));
 }
 
-static void list_catalog_stream(struct server *s, struct client_ctx *c)
+static void list_catalog_stream(struct server *s, struct client_ctx *c, struct bytes prefixes)
 {
-    const struct feed_name name = feed_name_for_shard(&s->meta, FEED_CATALOG_KEYSPACE,
-                                                      (struct group_id){META_GROUP});
+    struct feed_name name = feed_name_for_shard(&s->meta, FEED_CATALOG_KEYSPACE,
+                                                (struct group_id){META_GROUP});
     char text[FEED_NAME_MAX];
 
+    name.prefixes = prefixes;
     if (!feed_name_is_supported(&s->meta, &name)) {
         client_reply_error_code(s, c, ERROR_FEED_VERSION);
         return;
@@ -41,7 +42,8 @@ static void list_catalog_stream(struct server *s, struct client_ctx *c)
     immediate_reply_end(s, c);
 }
 
-static void list_keyspace_streams(struct server *s, struct client_ctx *c, struct bytes keyspace)
+static void list_keyspace_streams(struct server *s, struct client_ctx *c, struct bytes keyspace,
+                                  struct bytes prefixes)
 {
     const struct meta_keyspace *k = meta_keyspace_by_name(&s->meta, keyspace);
     char text[FEED_NAME_MAX];
@@ -64,7 +66,8 @@ static void list_keyspace_streams(struct server *s, struct client_ctx *c, struct
     const struct meta_shard *shard;
     uint32_t n = 0;
     for (; (shard = meta_keyspace_shard_at(&s->meta, k->id, n)) != NULL; n++) {
-        const struct feed_name name = feed_name_for_shard(&s->meta, keyspace, shard->group);
+        struct feed_name name = feed_name_for_shard(&s->meta, keyspace, shard->group);
+        name.prefixes = prefixes;
         reply_bulk(&(struct reply){&names, c->resp}, feed_name_format(&name, text));
     }
     struct reply r = immediate_reply_begin(c);
@@ -74,12 +77,37 @@ static void list_keyspace_streams(struct server *s, struct client_ctx *c, struct
     buf_free(&names);
 }
 
-void feed_list_streams(struct server *s, struct client_ctx *c, struct bytes keyspace)
+/* Parses the options of KEYSPACE FEED, and appends the text of their prefixes to `out`. */
+static enum error_code parse_prefixes(const struct meta *m, const struct bytes *options,
+                                      uint32_t n_words, struct buf *out)
 {
-    if (bytes_equal(keyspace, FEED_CATALOG_KEYSPACE))
-        list_catalog_stream(s, c);
+    struct bytes prefixes[FEED_PREFIXES_MAX];
+    uint32_t n = 0;
+
+    for (uint32_t i = 0; i < n_words; i += 2) {
+        if (i + 1 == n_words || !bytes_equal_nocase(options[i], "prefix")) return ERROR_SYNTAX;
+        if (n == FEED_PREFIXES_MAX) return ERROR_FEED_PREFIXES;
+        prefixes[n++] = options[i + 1];
+    }
+    if (n > 0 && m->cluster.feature_level < META_FEATURE_FEED_PREFIXES)
+        return ERROR_FEED_PREFIX_VERSION;
+    return feed_prefixes_format(out, prefixes, n) ? ERROR_NONE : ERROR_FEED_PREFIXES;
+}
+
+void feed_list_streams(struct server *s, struct client_ctx *c, const struct bytes *args,
+                       uint32_t n_args)
+{
+    struct buf text = buf_new(s->mem);
+    const enum error_code o = parse_prefixes(&s->meta, args + 3, n_args - 3, &text);
+    const struct bytes prefixes = text.len > 0 ? buf_bytes(&text) : BYTES_OF("");
+
+    if (o != ERROR_NONE)
+        client_reply_error_code(s, c, o);
+    else if (bytes_equal(args[2], FEED_CATALOG_KEYSPACE))
+        list_catalog_stream(s, c, prefixes);
     else
-        list_keyspace_streams(s, c, keyspace);
+        list_keyspace_streams(s, c, args[2], prefixes);
+    buf_free(&text);
 }
 
 /* Returns whether the client may run the command `id`, whose name is `container` `subcommand`. */
@@ -122,7 +150,8 @@ enum error_code feed_resolve_stream(const struct server *s, const struct client_
                                     struct feed_name *name, const struct meta_shard **shard)
 {
     if (!feed_name_parse_text(text, name)) return ERROR_FEED_MIXED;
-    if (!feed_name_is_supported(&s->meta, name)) return ERROR_FEED_VERSION;
+    if (!feed_name_is_supported(&s->meta, name))
+        return name->prefixes.len > 0 ? ERROR_FEED_PREFIX_VERSION : ERROR_FEED_VERSION;
     if (feed_name_is_foreign(&s->meta, name)) return ERROR_FEED_FOREIGN;
     *shard = feed_name_find_shard(&s->meta, name);
     if (*shard == NULL && !feed_name_is_logically_resharded(&s->meta, name))

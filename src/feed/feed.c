@@ -45,6 +45,7 @@ static bool on_feed_message(struct server *s, const struct peer_message *message
     if (!feed_message_decode(message->body, &m)) return false;
     switch (m.kind) {
     case FEED_MESSAGE_QUERY:
+        if (m.query.prefixes.len > 0 && !feed_prefixes_are_valid(m.query.prefixes)) return false;
         feed_job_start(s, message->from, m.query_id, message->group, &m.query);
         break;
     case FEED_MESSAGE_RESULT: on_result_message(s, message, &m); break;

@@ -30,7 +30,8 @@ struct instant feed_wake_at(const struct server *s);
 
 /* ---- command.c ---- */
 /* Executes KEYSPACE FEED. */
-void feed_list_streams(struct server *s, struct client_ctx *c, struct bytes keyspace);
+void feed_list_streams(struct server *s, struct client_ctx *c, const struct bytes *args,
+                       uint32_t n_args);
 /* Executes an XREAD or XINFO STREAM in which at least one key has the syntax of a feed stream's
  * name. */
 void feed_execute_command(struct server *s, struct client_ctx *c, const struct command *command,

@@ -27,6 +27,8 @@ enum {
     WORKING_MS = 1000,
     /* An idle job checks this often whether its replica still exists. */
     IDLE_CHECK_MS = 1000,
+    CHECKPOINT_RETRY_MS = 100,
+    POSTPONE_MS = 1000, /* See postpone_outcome(). */
 };
 
 /* ---- creation and completion ---- */
@@ -47,11 +49,15 @@ void feed_job_start(struct server *s, struct server_id client_server, uint64_t s
                              .reported_working_at = s->now,
                              .status = FEED_EMPTY,
                              .out = buf_new(s->mem)};
-    buf_reserve(&job->texts, query->id.len + query->caller.len + 1);
+    job->prefixes = job->last_id = job->postponed = job->postponed_id = buf_new(s->mem);
+    if (group.v != META_GROUP) feed_prefixes_decode(query->prefixes, &job->prefixes);
+    buf_reserve(&job->texts, query->id.len + query->caller.len + query->prefixes.len + 1);
     buf_put(&job->texts, query->id.at, query->id.len);
     buf_put(&job->texts, query->caller.at, query->caller.len);
+    buf_put(&job->texts, query->prefixes.at, query->prefixes.len);
     job->query.id.at = job->texts.at;
     job->query.caller.at = job->texts.at + query->id.len;
+    job->query.prefixes.at = job->query.caller.at + query->caller.len;
     hmap_put(&f->jobs, job->serial, job);
     job->next = hmap_put(&f->jobs_by_group, group.v, job);
     if (job->next != NULL) job->next->prev = job;
@@ -77,6 +83,10 @@ static void job_free(struct server *s, struct feed_job *job)
     external_section_release(&job->external);
     buf_free(&job->out);
     buf_free(&job->texts);
+    buf_free(&job->prefixes);
+    buf_free(&job->last_id);
+    buf_free(&job->postponed);
+    buf_free(&job->postponed_id);
     mem_free(s->mem, job, sizeof *job);
 }
 
@@ -149,6 +159,23 @@ bool feed_job_confirm_watermark(struct server *s, struct feed_job *job)
     return feed_job_confirm_leadership(s, job);
 }
 
+bool feed_job_ensure_checkpoint(struct server *s, struct feed_job *job, struct log_index index)
+{
+    struct store *store = shard_store(job->shard);
+    struct term term;
+
+    if (store_checkpoint_base(store).index.v >= index.v &&
+        store_partial_checkpoint_index(store, &term).v == 0)
+        return true;
+    if (shard_has_storage_job(job->shard) ||
+        s->now.ns < job->checkpoint_at.ns + CHECKPOINT_RETRY_MS * NS_PER_MS)
+        return false;
+    job->checkpoint_at = s->now;
+    shard_request_checkpoint(job->shard);
+    group_state_mark_dirty(s, job->gs);
+    return false;
+}
+
 /* Returns whether the replica has missed the forced failover that the reader knows of. */
 static bool has_missed_epoch(const struct feed_job *job)
 {
@@ -157,9 +184,14 @@ static bool has_missed_epoch(const struct feed_job *job)
                job->query.epoch;
 }
 
-static bool caller_may_read_key(void *ctx, struct bytes key)
+static bool job_includes_key(void *ctx, struct bytes key)
 {
-    return caller_may_see_key(ctx, command_by_id(COMMAND_KEYSPACE_FEED), key, EXPOSES_VALUE);
+    const struct feed_job *job = ctx;
+
+    return (job->prefixes.len == 0 || feed_prefixes_match(buf_bytes(&job->prefixes), key)) &&
+           (job->caller == NULL ||
+            caller_may_see_key(job->caller, command_by_id(COMMAND_KEYSPACE_FEED), key,
+                               EXPOSES_VALUE));
 }
 
 /* Returns whether the job may read the log of a replica that has moved to another server, although
@@ -208,9 +240,9 @@ static bool bind_job_to_replica(struct server *s, struct feed_job *job)
         s->feed->read_ms[job->group.v % FEED_READ_TIMES] = s->wall.ms;
     }
     if (job->query.caller.len > 0)
-        job->filter = (struct feed_filter){
-            caller_may_read_key,
-            (void *)(uintptr_t)caller_decode_permissions(s, NULL, job->query.caller)};
+        job->caller = caller_decode_permissions(s, NULL, job->query.caller);
+    if (job->query.caller.len > 0 || job->prefixes.len > 0)
+        job->filter = (struct feed_filter){.includes_key = job_includes_key, .ctx = job};
     return true;
 }
 
@@ -288,9 +320,48 @@ static void report_working(struct server *s, struct feed_job *job)
     feed_send_message(s, job->client_server, job->group, &m, NULL);
 }
 
-static void run_job(struct server *s, struct feed_job *job)
+/* Each write to another key gives a reader with prefixes a new cursor. So that a blocked reader is
+ * not woken that often, the job keeps such an outcome for up to POSTPONE_MS, and continues from the
+ * new cursor. Returns whether it has done so. */
+static bool postpone_outcome(struct server *s, struct feed_job *job)
+{
+    const bool is_in_log = !bytes_equal_str(job->query.id, "$") &&
+                           !bytes_start_with(job->query.id, "0");
+
+    if (job->prefixes.len == 0 || job->n_entries != 1 || job->has_content || !is_in_log ||
+        s->now.ns >= wait_end_ns(job))
+        return false;
+    job->query.wait_ms = (uint32_t)min_u64(
+        job->query.wait_ms, (s->now.ns - job->started_at.ns) / NS_PER_MS + POSTPONE_MS);
+    buf_set(&job->postponed, buf_bytes(&job->out));
+    buf_set(&job->postponed_id, buf_bytes(&job->last_id));
+    job->query.id = buf_bytes(&job->postponed_id);
+    job->status = FEED_EMPTY;
+    job->out.len = job->n_entries = 0;
+    feed_log_free_state(s, job);
+    feed_multi_free_state(s, job);
+    feed_paxos_free_state(s, job);
+    return true;
+}
+
+/* Works like step_job(), but ends with the postponed outcome unless the job has a newer entry. */
+static enum feed_step step_or_postpone(struct server *s, struct feed_job *job)
 {
     const enum feed_step result = step_job(s, job);
+
+    if (result == FEED_STEP_DONE && postpone_outcome(s, job)) return FEED_STEP_MORE;
+    if (job->postponed.len == 0 || job->n_entries > 0 ||
+        (result != FEED_STEP_DONE && s->now.ns < wait_end_ns(job)))
+        return result;
+    buf_set(&job->out, buf_bytes(&job->postponed));
+    job->status = FEED_ENTRIES;
+    job->n_entries = 1;
+    return FEED_STEP_DONE;
+}
+
+static void run_job(struct server *s, struct feed_job *job)
+{
+    const enum feed_step result = step_or_postpone(s, job);
     uint64_t next_ns = s->now.ns + IDLE_CHECK_MS * NS_PER_MS;
 
     if (result == FEED_STEP_DONE) {

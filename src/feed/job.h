@@ -33,6 +33,7 @@ struct feed_job {
     struct group_id group;
     struct feed_query query; /* Points into `texts`. */
     struct buf texts;
+    struct buf prefixes; /* The decoded query.prefixes. Empty for the catalog. */
     struct instant started_at, reported_working_at;
     struct term term; /* The replica's term at the first step. */
 
@@ -40,6 +41,7 @@ struct feed_job {
     struct group_state *gs;
     struct shard *shard;
     const struct meta_shard *meta_shard;
+    const struct caller_permissions *caller; /* NULL if the client may read all keys. */
     struct feed_filter filter;
 
     /* See feed_job_confirm_leadership(). */
@@ -52,6 +54,11 @@ struct feed_job {
     uint32_t n_entries;
     struct buf out;
     struct external_section external;
+    /* With prefixes: whether the outcome has more than a new cursor, and its last id. */
+    bool has_content;
+    struct buf last_id;
+    /* An earlier outcome that has only a new cursor, and that cursor. See postpone_outcome(). */
+    struct buf postponed, postponed_id;
 
     struct shard_watermark watermark; /* See feed_job_confirm_watermark(). */
     bool has_watermark;
@@ -99,6 +106,10 @@ void feed_jobs_free(struct server *s);
 MUST_USE bool feed_job_confirm_leadership(struct server *s, struct feed_job *job);
 /* Works like feed_job_confirm_leadership(), and also sets job->watermark in the first call. */
 MUST_USE bool feed_job_confirm_watermark(struct server *s, struct feed_job *job);
+/* Returns whether the replica's last checkpoint includes the log entry `index`. If not, requests
+ * such a checkpoint. */
+MUST_USE bool feed_job_ensure_checkpoint(struct server *s, struct feed_job *job,
+                                         struct log_index index);
 /* Returns whether the client's wait for an entry is over. In the full form, a step must then
  * deliver an entry with a closed time instead of returning FEED_STEP_IDLE. */
 bool feed_job_must_reply(const struct server *s, const struct feed_job *job);

@@ -4,8 +4,10 @@
  * one that the job reads. That entry keeps the reader's cursor close to the end of the log. */
 #include "feed/log.h"
 
+#include "base/minmax.h"
 #include "base/mutation.h"
 #include "feed/catalog.h"
+#include "feed/renamed.h"
 #include "feed/reshard.h"
 #include "feed/snapshot.h"
 #include "feed/transaction.h"
@@ -45,6 +47,15 @@ struct feed_log_state {
     struct catalog_entry catalog; /* In the catalog stream, `payload` points into this entry. */
     struct feed_encoder encoder;
     struct buf changes;
+
+    struct feed_renamed renamed;
+    bool awaits_renamed; /* The log entry is encoded, but the values of `renamed` are missing. */
+    /* Describes the earlier log entries that are merged into the stream entry (renamed.h). */
+    struct {
+        bool is_set;
+        int64_t commit_ms;
+        struct buf txn, shards; /* The values of their fields, with commas between them. */
+    } merged;
 };
 
 void feed_log_free_state(struct server *s, struct feed_job *job)
@@ -57,7 +68,11 @@ void feed_log_free_state(struct server *s, struct feed_job *job)
     feed_transaction_free(&t->transaction);
     catalog_entry_free(&t->catalog);
     buf_free(&t->changes);
+    feed_renamed_clear(&t->renamed);
+    buf_free(&t->merged.txn);
+    buf_free(&t->merged.shards);
     mem_free(s->mem, t, sizeof *t);
+    job->tail = NULL;
 }
 
 void feed_log_on_wal_read(struct feed_job *job, const struct wal_read_result *done)
@@ -95,7 +110,6 @@ static void begin_entry(struct server *s, struct feed_job *job)
 
     t->is_encoding = true;
     t->read_bytes += t->payload.len + ENTRY_COST_BYTES;
-    t->changes.len = 0;
     t->time = entry_time_decode(t->payload);
     if (job->group.v == META_GROUP)
         t->payload = catalog_translate_entry(s, job, t->payload, &t->catalog);
@@ -106,7 +120,10 @@ static void begin_entry(struct server *s, struct feed_job *job)
         retain_payload(s, job);
     const bool may_resolve = t->time.prepared_index.v != 0 || t->time.time_ms == 0;
     feed_transaction_begin(&t->transaction, may_resolve ? t->payload : BYTES_OF(""));
-    feed_job_begin_encoder(job, &t->encoder, &t->changes);
+    if (!t->merged.is_set) {
+        t->changes.len = 0;
+        feed_job_begin_encoder(job, &t->encoder, &t->changes);
+    }
     feed_encoder_add(&t->encoder, IS_MUTANT(s->config.mutant, feed_shows_prepared)
                                       ? txn_bug_prepared_effects(t->payload)
                                       : t->payload);
@@ -119,7 +136,7 @@ static enum feed_result encode_entry_step(struct server *s, struct feed_job *job
     size_t *budget = &s->feed->budget_bytes, unlimited = SIZE_MAX - ENTRY_COST_BYTES;
     size_t *allowed = t->payload.len > SMALL_BYTES ? budget : &unlimited;
 
-    t->encoder.filter = job->filter;
+    t->encoder.filter = feed_renamed_filter(&t->renamed, job);
     if (!feed_transaction_step(&t->transaction, allowed)) return FEED_MORE;
     const enum feed_result result = feed_encoder_step(&t->encoder, allowed, &t->changes);
     const size_t spent = SIZE_MAX - unlimited;
@@ -135,7 +152,8 @@ static bool fits_in_reply(const struct feed_job *job, size_t bytes)
 
 static bool has_changes(const struct feed_log_state *t)
 {
-    return t->encoder.n_changes > 0 || feed_transaction_is_found(&t->transaction);
+    return t->encoder.n_changes > 0 || t->merged.is_set ||
+           feed_transaction_is_found(&t->transaction);
 }
 
 /* Returns the leader's promise, if the job has confirmed one that holds after the entry `index`. */
@@ -145,6 +163,34 @@ static int64_t promised_time(struct server *s, struct feed_job *job, struct log_
                    feed_job_confirm_watermark(s, job)
                ? job->watermark.promised_ms
                : 0;
+}
+
+/* Adds the commit time and the transaction of the current log entry to t->merged. */
+static void merge_entry(const struct feed_job *job)
+{
+    struct feed_log_state *t = job->tail;
+    struct feed_entry_fields fields = {.n = 0};
+
+    t->merged.is_set = true;
+    t->merged.commit_ms = max_i64(t->merged.commit_ms, t->time.commit_ms);
+    feed_transaction_add_fields(&t->transaction, job->group, &fields);
+    for (uint32_t i = 0; i < fields.n; i++) {
+        struct buf *list = strcmp(fields.at[i].name, "txn") == 0 ? &t->merged.txn
+                                                                 : &t->merged.shards;
+        buf_putf(list, "%s%.*s", list->len > 0 ? "," : "", BYTES_ARGS(fields.at[i].value));
+    }
+}
+
+static void add_merged_fields(const struct feed_job *job, struct feed_entry_fields *fields)
+{
+    const struct feed_log_state *t = job->tail;
+
+    merge_entry(job);
+    fields->commit_ms = t->merged.commit_ms;
+    feed_fields_add(fields, "merged", BYTES_OF("1"));
+    if (t->merged.txn.len == 0) return;
+    feed_fields_add(fields, "txn", buf_bytes(&t->merged.txn));
+    feed_fields_add(fields, "shards", buf_bytes(&t->merged.shards));
 }
 
 /* Appends the encoded entry to the outcome. */
@@ -159,9 +205,14 @@ static void put_entry(struct server *s, struct feed_job *job)
     char id[FEED_ID_MAX], numbers[3][I64_TEXT_MAX];
 
     feed_fields_add_number(&fields, "time", shown.time_ms, numbers[0]);
-    feed_transaction_add_fields(&t->transaction, job->group, &fields);
-    feed_fields_add_number(&fields, "prepared", shown.prepared_ms, numbers[1]);
-    feed_fields_add_number(&fields, "prepared-index", (int64_t)shown.prepared_index.v, numbers[2]);
+    if (t->merged.is_set) {
+        add_merged_fields(job, &fields);
+    } else {
+        feed_transaction_add_fields(&t->transaction, job->group, &fields);
+        feed_fields_add_number(&fields, "prepared", shown.prepared_ms, numbers[1]);
+        feed_fields_add_number(&fields, "prepared-index", (int64_t)shown.prepared_index.v,
+                               numbers[2]);
+    }
     if (IS_MUTANT(s->config.mutant, feed_hides_adoption)) t->catalog.adopted.len = 0;
     if (job->group.v == META_GROUP) catalog_add_fields(s, job, &t->catalog, &fields);
     const struct bytes changes = buf_bytes(&t->changes);
@@ -169,6 +220,14 @@ static void put_entry(struct server *s, struct feed_job *job)
     feed_job_put_entry(job, feed_id_format(t->id, id),
                        block != NULL ? buf_bytes(&block->bytes) : changes, block, &fields);
     block_unref(block);
+}
+
+static void leave_entry(struct feed_log_state *t)
+{
+    t->is_encoding = t->awaits_renamed = false;
+    block_unref(t->payload_block);
+    t->payload_block = NULL;
+    log_reader_advance(&t->reader);
 }
 
 /* Completes the current entry. Returns true if the job should read another one. */
@@ -184,11 +243,31 @@ static bool end_entry(struct server *s, struct feed_job *job)
         if (UNLIKELY(s->feed->snapshots != NULL))
             feed_snapshots_advance_retention(s, job, t->cursor.index, t->id.index);
     }
-    t->is_encoding = false;
-    block_unref(t->payload_block);
-    t->payload_block = NULL;
-    log_reader_advance(&t->reader);
+    leave_entry(t);
     return !is_last && job->n_entries < job->query.count;
+}
+
+/* Continues after a log entry if the stream entry has renamed keys, as renamed.h describes. Such
+ * an entry is the only one of its outcome. Returns false and sets `step` unless the job should
+ * read the next log entry. */
+static bool continue_renamed(struct server *s, struct feed_job *job, enum feed_step *step)
+{
+    struct feed_log_state *t = job->tail;
+
+    *step = FEED_STEP_DONE;
+    t->awaits_renamed = true;
+    if (job->n_entries > 0 || !feed_renamed_find_end(s, job, &t->renamed, t->id.index, step))
+        return false;
+    t->last_index.v = max_u64(t->id.index.v, t->renamed.end.v);
+    if (t->id.index.v < t->last_index.v) {
+        merge_entry(job);
+        leave_entry(t);
+        return true;
+    }
+    if (!feed_renamed_encode(s, job, &t->renamed, &t->encoder, &t->changes, step)) return false;
+    (void)end_entry(s, job);
+    *step = FEED_STEP_DONE;
+    return false;
 }
 
 /* ---- the entries after a cursor ---- */
@@ -214,6 +293,7 @@ static enum feed_step request_wal_read(struct server *s, struct feed_job *job)
 static enum feed_step read_entries(struct server *s, struct feed_job *job)
 {
     struct feed_log_state *t = job->tail;
+    enum feed_step step;
 
     while (s->feed->budget_bytes > 0) {
         if (!t->is_encoding) {
@@ -224,14 +304,23 @@ static enum feed_step read_entries(struct server *s, struct feed_job *job)
             if (!log_reader_peek(&t->reader, shard_raft(job->shard), &t->payload))
                 return request_wal_read(s, job);
             if (!fits_in_reply(job, t->payload.len)) return FEED_STEP_DONE;
+            /* The full form needs the keys that an ADOPT has moved, but the checkpoint lacks them. */
+            if (t->merged.is_set && feed_job_form(job) == FEED_FULL &&
+                reshard_entry_is_cleanup(t->payload))
+                return feed_job_fail(job, ERROR_FEED_RENAMED);
             begin_entry(s, job);
         }
-        const enum feed_result result = encode_entry_step(s, job);
+        const enum feed_result result = t->awaits_renamed ? FEED_DONE : encode_entry_step(s, job);
         const enum error_code o = result == FEED_GAP         ? ERROR_FEED_GAP
                                   : result == FEED_MALFORMED ? ERROR_FEED_CORRUPT
                                                              : feed_size_error(s, &t->changes);
-        if (o != ERROR_NONE) return feed_job_fail(job, o);
-        if (result == FEED_DONE && !end_entry(s, job)) return FEED_STEP_DONE;
+        if (o != ERROR_NONE) return feed_job_fail(job, t->merged.is_set ? ERROR_FEED_RENAMED : o);
+        if (result != FEED_DONE) continue;
+        if (feed_renamed_has_keys(&t->renamed)) {
+            if (!continue_renamed(s, job, &step)) return step;
+        } else if (!end_entry(s, job)) {
+            return FEED_STEP_DONE;
+        }
     }
     return FEED_STEP_MORE;
 }
@@ -247,7 +336,8 @@ static enum feed_step start_reading(struct server *s, struct feed_job *job, stru
     t->final = shard_reshard_final_index(job->shard);
     t->transaction = feed_transaction_new(s->mem);
     t->catalog = catalog_entry_new(s->mem);
-    t->changes = buf_new(s->mem);
+    t->changes = t->merged.txn = t->merged.shards = buf_new(s->mem);
+    t->renamed = feed_renamed_new(s->mem);
     return read_entries(s, job);
 }
 

@@ -11,6 +11,7 @@ core_sources += files(
     'outcome.c',
     'paxos.c',
     'read.c',
+    'renamed.c',
     'reshard.c',
     'snapshot.c',
     'transaction.c',

@@ -33,6 +33,17 @@ static struct feed_entry_fields with_times(const struct feed_job *job,
     return fields;
 }
 
+/* Returns whether an entry gives the reader more than a new cursor. */
+static bool has_content(const struct feed_job *job, struct bytes changes,
+                        const struct feed_entry_fields *fields)
+{
+    for (uint32_t i = 0; i < fields->n; i++)
+        if (bytes_is_one_of(bytes_of_str(fields->at[i].name),
+                            (const char *const[]){"snapshot", "txn", "next", NULL}))
+            return true;
+    return changes.len > (feed_job_form(job) == FEED_JSON ? strlen("[]") : 0);
+}
+
 void feed_job_put_entry(struct feed_job *job, struct bytes id, struct bytes changes,
                         struct block *block, const struct feed_entry_fields *fields)
 {
@@ -61,6 +72,9 @@ void feed_job_put_entry(struct feed_job *job, struct bytes id, struct bytes chan
     }
     job->status = FEED_ENTRIES;
     job->n_entries++;
+    if (job->prefixes.len == 0) return;
+    job->has_content |= has_content(job, changes, &all);
+    buf_set(&job->last_id, id);
 }
 
 void feed_job_put_empty(struct feed_job *job, struct bytes id,
@@ -87,7 +101,8 @@ enum feed_step feed_job_fail(struct feed_job *job, enum error_code o)
     if (job->n_entries > 0) return FEED_STEP_DONE;
     /* Such errors ask for a new snapshot, which a dropped keyspace does not have. */
     if (meta_shard_is_dropped(job->meta_shard) &&
-        (o == ERROR_FEED_RESHARDED || o == ERROR_FEED_GONE || o == ERROR_FEED_LOST))
+        (o == ERROR_FEED_RESHARDED || o == ERROR_FEED_GONE || o == ERROR_FEED_RENAMED ||
+         o == ERROR_FEED_LOST))
         o = ERROR_FEED_UNKNOWN;
     reply_error(&(struct reply){&job->out, 2}, error_by_code(o)->text);
     job->status = FEED_FAILED;

@@ -123,7 +123,7 @@ static enum feed_step put_info(struct server *s, struct feed_job *job)
     return FEED_STEP_DONE;
 }
 
-static enum feed_step encode_json_step(struct server *s, struct feed_job *job)
+static enum feed_step encode_step(struct server *s, struct feed_job *job)
 {
     struct feed_paxos *t = job->paxos;
 
@@ -148,11 +148,12 @@ static enum feed_step encode_entry(struct server *s, struct feed_job *job)
         effect_encode(&t->effects, &(struct effect){.kind = EFFECT_FLUSH});
     feed_keys_put_effects(&t->entry.keys, &t->effects);
     feed_keys_free(&t->entry.keys);
-    if (feed_job_form(job) == FEED_FULL) return put_entry(s, job, &t->effects);
+    if (feed_job_form(job) == FEED_FULL && job->prefixes.len == 0)
+        return put_entry(s, job, &t->effects);
     t->phase = PHASE_ENCODING;
     feed_job_begin_encoder(job, &t->encoder, &t->changes);
     feed_encoder_add(&t->encoder, buf_bytes(&t->effects));
-    return encode_json_step(s, job);
+    return encode_step(s, job);
 }
 
 /* ---- building an entry ---- */
@@ -163,7 +164,7 @@ static enum paxos_feed_result begin_entry(struct server *s, struct feed_job *job
         .id = is_info(job) ? BYTES_OF("$") : job->query.id,
         .bug_ignores_term = IS_MUTANT(s->config.mutant, witness_ignores_term),
         .wants_edits = feed_job_form(job) == FEED_JSON,
-        .wants_request_ids = feed_job_form(job) == FEED_FULL};
+        .wants_request_ids = feed_job_form(job) == FEED_FULL && job->prefixes.len == 0};
 
     feed_paxos_free_state(s, job);
     struct feed_paxos *t = job->paxos = mem_alloc(s->mem, sizeof *t);
@@ -227,5 +228,5 @@ static enum feed_step idle_step(struct server *s, struct feed_job *job)
 enum feed_step feed_paxos_step(struct server *s, struct feed_job *job)
 {
     if (job->paxos == NULL || job->paxos->phase == PHASE_IDLE) return idle_step(s, job);
-    return job->paxos->phase == PHASE_BUILDING ? build_step(s, job) : encode_json_step(s, job);
+    return job->paxos->phase == PHASE_BUILDING ? build_step(s, job) : encode_step(s, job);
 }

@@ -263,6 +263,7 @@ static struct feed_query build_query(struct server *s, struct feed_read *r,
     return (struct feed_query){
         .flags = query_flags(r, name),
         .epoch = r->epoch,
+        .prefixes = name->prefixes,
         .count = r->count,
         .wait_ms = r->renews ? WAIT_MS_MAX : (uint32_t)((left_ns + NS_PER_MS - 1) / NS_PER_MS),
         .id = current_stream(r).id,

@@ -147,6 +147,7 @@ static bool put_successors(struct buf *out, const struct server *s, const struct
     struct feed_name name = feed_name_for_shard(
         m, bytes_of_str(k != NULL ? k->name.at : job->meta_shard->dropped.name), successors.first);
     name.form = feed_job_form(job);
+    name.prefixes = job->query.prefixes;
     if (name.form == FEED_RAW && c != NULL && c->destination_mode != 0 &&
         !policy_mode_has(c->destination_mode, CAPABILITY_RAW_FEED))
         name.form = FEED_FULL;

@@ -17,12 +17,11 @@ enum {
     EPOCH_2020_S = 1577836800,
     DAY_S = 86400,
     PIECES_PER_CHUNK = 20,
-    /* Maximum number of pieces that are read for one chunk. The user's ACL rules may filter out all
+    /* Maximum number of pieces that are read for one chunk. The filter may exclude all
      * of their data, so a size limit is not enough. */
     PIECES_MAX = 128,
     /* The snapshots that a server remembers, including those that are completely read. */
     SNAPSHOTS_MAX = 64,
-    CHECKPOINT_RETRY_MS = 100,
     ABANDONED_MS = 10 * BACKUP_IDLE_MS,
 };
 
@@ -33,7 +32,7 @@ struct feed_snapshot {
     /* The n in this snapshot's chunk ids `0-n`, with the chunk number set to 0. */
     uint64_t base_id;
     enum feed_form form;
-    struct buf caller;
+    struct buf caller, prefixes;
     struct feed_id position;     /* The last log entry that the checkpoint includes. */
     int64_t commit_ms;           /* No write in the checkpoint has a later commit time. */
     struct store_export *source; /* NULL once the last chunk is encoded. */
@@ -122,6 +121,7 @@ static void snapshot_free(struct server *s, struct feed_snapshot *p)
     block_unref(p->last_chunk);
     buf_free(&p->changes);
     buf_free(&p->caller);
+    buf_free(&p->prefixes);
     mem_free(s->mem, p, sizeof *p);
 }
 
@@ -217,6 +217,7 @@ static void snapshot_new(struct server *s, struct feed_job *job, struct store_ex
                                 .base_id = next_base_id(s, job, job->chunk_id),
                                 .form = feed_job_form(job),
                                 .caller = buf_new(s->mem),
+                                .prefixes = buf_new(s->mem),
                                 .position = {base.term, base.index},
                                 .commit_ms = snapshot_time(s, job),
                                 .source = source,
@@ -228,29 +229,11 @@ static void snapshot_new(struct server *s, struct feed_job *job, struct store_ex
                                 .opened_lsn = s->durable,
                                 .last_used_at = s->now};
     buf_put(&p->caller, job->query.caller.at, job->query.caller.len);
+    buf_put(&p->prefixes, job->prefixes.at, job->prefixes.len);
     s->feed->snapshots = p;
     s->feed->snapshot_turn_at = s->now;
     update_log_retention(s, p->group);
     job->chunk_id = p->base_id;
-}
-
-/* Returns whether the last checkpoint has every write that preceded the request. If not,
- * requests such a checkpoint. */
-static bool ensure_recent_checkpoint(struct server *s, struct feed_job *job)
-{
-    struct store *store = shard_store(job->shard);
-    struct term term;
-
-    if (store_checkpoint_base(store).index.v >= job->barrier.index.v &&
-        store_partial_checkpoint_index(store, &term).v == 0)
-        return true;
-    if (shard_has_storage_job(job->shard) ||
-        s->now.ns < job->checkpoint_at.ns + CHECKPOINT_RETRY_MS * NS_PER_MS)
-        return false;
-    job->checkpoint_at = s->now;
-    shard_request_checkpoint(job->shard);
-    group_state_mark_dirty(s, job->gs);
-    return false;
 }
 
 static bool has_free_slot(const struct server *s, const struct feed_job *job)
@@ -292,7 +275,7 @@ static enum feed_step start_snapshot(struct server *s, struct feed_job *job)
     if (!feed_job_confirm_leadership(s, job)) return FEED_STEP_WAIT;
     if (feed_reshard_has_ended(job)) return feed_job_fail(job, ERROR_FEED_RESHARDED);
     if (!has_free_slot(s, job)) return wait_for_slot(s, job);
-    if (!ensure_recent_checkpoint(s, job))
+    if (!feed_job_ensure_checkpoint(s, job, job->barrier.index))
         return waited_ns < BACKUP_GRACE_MS * NS_PER_MS ? FEED_STEP_WAIT
                                                        : feed_job_fail(job, ERROR_FEED_CHECKPOINT);
     struct store_export *source = shard_open_export(job->shard);
@@ -339,7 +322,7 @@ static enum error_code encode_piece(struct server *s, struct feed_snapshot *p)
     if (result != FEED_DONE && result != FEED_MORE) return ERROR_FEED_CORRUPT;
     p->emitted_bytes += p->changes.len - before;
     if (result == FEED_MORE) return feed_size_error(s, &p->changes);
-    /* Count a piece as progress even if the user's ACL rules filtered out all of its data. */
+    /* Count a piece as progress even if the filter has excluded all of its data. */
     if (p->changes.len == before) p->emitted_bytes += p->piece.len;
     p->piece.len = 0;
     p->phase = CHUNK_READING;
@@ -402,6 +385,7 @@ static bool can_continue(const struct feed_snapshot *p, const struct feed_job *j
 {
     return p != NULL && p->form == feed_job_form(job) &&
            bytes_equal(buf_bytes(&p->caller), job->query.caller) &&
+           bytes_equal(buf_bytes(&p->prefixes), buf_bytes(&job->prefixes)) &&
            (after == p->n_chunks || (after + 1 == p->n_chunks && p->last_chunk != NULL));
 }
 

@@ -8,6 +8,7 @@ core_sources += files(
     'commands/servers.c',
     'commands/warnings.c',
     'feed/feed_name.c',
+    'feed/feed_prefixes.c',
     'former_shard.c',
     'functions.c',
     'keyspace_shards.c',

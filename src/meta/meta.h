@@ -172,6 +172,7 @@ enum {
     META_FEATURE_VOTE_HELD = 5,
     /* The change feed's full form and catalog stream (docs/internals/recovery.md). */
     META_FEATURE_FULL_FEED = 5,
+    META_FEATURE_FEED_PREFIXES = 6, /* A feed query may have key prefixes. */
     META_FEATURE_MULTI_STREAMS = 5, /* Streams in MODE multi. */
     META_FEATURE_AMENDMENTS = 6,    /* See data/multi/stream_amendment.h. */
     /* Clients may use the commands and options that command_needs_redis_8() lists. */

@@ -10,6 +10,7 @@
 struct mirror_options {
     struct cli_target from, to;
     struct arg_list keyspaces; /* Empty for the whole cluster. */
+    struct arg_list prefixes;  /* Empty for all keys. Otherwise the target is a *partial copy*. */
     bool may_resnapshot, may_replace, is_switchover, only_unregisters;
     bool skips_comparison; /* --no-compare */
     bool compares, prints_json, accepts_source, ignores_regions;

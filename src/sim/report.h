@@ -213,6 +213,7 @@ enum { REPORT_FD = 3, REPORT_TEXT_MAX = 6000 };
     MARK(feed_changes, "feed entries with changes that matched the log")                           \
     MARK(feed_snapshots, "feed snapshots that matched the log")                                    \
     MARK(feed_restarts, "feed snapshots that began again")                                         \
+    MARK(feed_merges, "feed entries that were merged after a rename into the prefixes")            \
     MARK(feed_rewinds, "feed readers that returned to an older cursor")                            \
     MARK(mirror_steps, "acknowledged writes to a mirror of MODE multi or paxos")                   \
     MARK(mirror_fenced_writes, "writes to a mirror that had an old token")                         \

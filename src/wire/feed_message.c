@@ -12,7 +12,8 @@ void feed_message_encode(struct buf *out, const struct feed_message *m)
         buf_put_u32(out, m->query.wait_ms);
         buf_put_blob(out, m->query.id);
         buf_put_blob(out, m->query.caller);
-        if (m->query.epoch != 0) buf_put_u32(out, m->query.epoch);
+        if (m->query.epoch != 0 || m->query.prefixes.len > 0) buf_put_u32(out, m->query.epoch);
+        if (m->query.prefixes.len > 0) buf_put_blob(out, m->query.prefixes);
     } else if (m->kind == FEED_MESSAGE_RESULT) {
         buf_put_u8(out, (uint8_t)m->outcome.status);
         buf_put_u32(out, m->outcome.leader.v);
@@ -23,10 +24,13 @@ void feed_message_encode(struct buf *out, const struct feed_message *m)
 
 static bool decode_query(struct cursor *in, struct feed_query *q)
 {
-    return get_u8(in, &q->flags) && get_u32(in, &q->count) && q->count > 0 &&
-           get_u32(in, &q->wait_ms) && get_blob(in, &q->id) && get_blob(in, &q->caller) &&
-           (cursor_remaining(in) == 0 || (get_u32(in, &q->epoch) && q->epoch != 0)) &&
-           cursor_remaining(in) == 0;
+    if (!get_u8(in, &q->flags) || !get_u32(in, &q->count) || q->count == 0 ||
+        !get_u32(in, &q->wait_ms) || !get_blob(in, &q->id) || !get_blob(in, &q->caller))
+        return false;
+    if (cursor_remaining(in) == 0) return true;
+    if (!get_u32(in, &q->epoch)) return false;
+    if (cursor_remaining(in) == 0) return q->epoch != 0;
+    return get_blob(in, &q->prefixes) && q->prefixes.len > 0 && cursor_remaining(in) == 0;
 }
 
 static bool decode_outcome(struct cursor *in, struct feed_outcome *o)

@@ -42,6 +42,8 @@ struct feed_query {
      * (route/request/authorize.h). Otherwise empty. */
     struct bytes caller;
     uint32_t epoch; /* The option EPOCH, or 0. Since feature level 5. */
+    /* The text of meta/feed/feed_prefixes.h, or empty. Since feature level 6. */
+    struct bytes prefixes;
 };
 
 enum feed_status {

@@ -30,7 +30,7 @@ class FeedCopy:
         restarts      the number of shards that a resharding has announced with a snapshot
     """
 
-    def __init__(self, testbed, name):
+    def __init__(self, testbed, name, prefixes=()):
         self.testbed, self.name = testbed, name
         self.list_shards()
         self.modes = dict.fromkeys(self.shards, self.mode)
@@ -41,7 +41,8 @@ class FeedCopy:
         self.path = testbed.new_path(f"feed-{name}")
         with open(self.path, "wb") as lines, open(self.path + ".log", "wb") as log:
             self.process = subprocess.Popen(
-                [SENNIT, "feed", name, "--resnapshot", *testbed.cli_flags()],
+                [SENNIT, "feed", name, "--resnapshot", *testbed.cli_flags(),
+                 *(f"--prefix={prefix}" for prefix in prefixes)],
                 stdin=subprocess.DEVNULL, stdout=lines, stderr=log)
         self.lines = open(self.path, "rb")
 
@@ -114,6 +115,12 @@ class Feed(Observer):
     def attach(self):
         self.copies = {}
 
+    def prefixes(self, name):
+        return ()
+
+    def read_expected(self):
+        return state.keys_in(self.testbed.read_state(), self.copies)
+
     def catch_up(self):
         with self.testbed.conn() as c:
             keyspaces = state.read_keyspaces(c)
@@ -123,7 +130,8 @@ class Feed(Observer):
             self.copies.pop(name).close()
         for name, options in keyspaces.items():
             if name not in self.copies and self.covers(options):
-                self.copies[name] = self.eventually(lambda: FeedCopy(self.testbed, name))
+                self.copies[name] = self.eventually(
+                    lambda: FeedCopy(self.testbed, name, self.prefixes(name)))
         for copy in self.copies.values():
             self.eventually(copy.follow)
 
@@ -151,7 +159,7 @@ class Feed(Observer):
                 f"the feed of {name} has new snapshots without a logical copy"
 
     def compare(self):
-        expected = state.keys_in(self.testbed.read_state(), self.copies)
+        expected = self.read_expected()
         keys = {}
         for name, copy in self.copies.items():
             copy.read()
@@ -163,3 +171,19 @@ class Feed(Observer):
     def detach(self):
         for copy in self.copies.values():
             copy.close()
+
+
+class PrefixFeed(Feed):
+    """The feeds with --prefix give exactly the keys with those prefixes."""
+
+    name = "prefix_feed"
+
+    def prefixes(self, name):
+        """Selects the public keys, and those of the first writer of each group of clients."""
+        return ("public", f"{name}:public", *(f"{name}:{tag}c{group}w0" for tag in ("", "{")
+                                              for group in range(20)))
+
+    def read_expected(self):
+        return {"keys": {(name, key): value
+                         for (name, key), value in super().read_expected()["keys"].items()
+                         if key.startswith(tuple(map(str.encode, self.prefixes(name))))}}

@@ -78,6 +78,9 @@ def plant_feed(testbed, observer, _):
     return "public-planted"
 
 
+plant_prefix_feed = plant_feed
+
+
 def plant_mirror(testbed, observer, _):
     suspend(observer.process.process)
     change_a_key(testbed)

@@ -25,6 +25,8 @@ static const char help[] =
     "  --to HOST:PORT           any server of the target cluster\n"
     "  --all                    mirror all keyspaces, including future ones, and the\n"
     "                           functions and users\n"
+    "  --prefix PREFIX          copy or compare only the keys that start with PREFIX;\n"
+    "                           may be repeated; such a copy is no standby\n"
     "  --promote                stop the mirror and make the target writable, without\n"
     "                           contacting the source\n"
     "  --compare                copy nothing; print the keys that differ, and exit\n"
@@ -120,6 +122,9 @@ static int check_choice_of_keyspaces(const struct connection sides[2],
     if (o->compares && (promotes || o->is_switchover || o->may_replace || o->may_resnapshot))
         return usage_error("mirror: --compare cannot be combined with --promote, --switch, "
                            "--replace or --resnapshot");
+    if (o->prefixes.n > 0 && (is_all || o->is_switchover || promotes || o->accepts_source))
+        return usage_error("mirror: --prefix cannot be combined with --all, --switch, --promote or "
+                           "--accept-source, because a partial copy is no standby");
     if (o->skips_comparison && !o->is_switchover)
         return usage_error("mirror: --no-compare requires --switch");
     if (o->prints_json && !o->compares) return usage_error("mirror: --json requires --compare");
@@ -146,6 +151,7 @@ static int parse_mirror_options(int n, const char *const *args, struct connectio
         SIDE_OPTIONS("--to", &sides[1]),
         {"--profile", .value = &profile, .value_hint = "a file, or none"},
         VERIFY_OPTIONS(&o->verify),
+        {"--prefix", .values = &o->prefixes, .value_hint = "the start of a key"},
         {"--all", .flag = &is_all},
         {"--promote", .flag = promotes},
         {"--compare", .flag = &o->compares},

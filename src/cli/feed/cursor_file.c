@@ -125,7 +125,9 @@ static bool add_saved_stream(const struct cursor_file *f, struct feed_reader *r,
         feed_reader_add_stream(r, name, id, after) == NULL)
         return report_unusable_file(f, "is corrupt: a stream or an id is invalid" ADVICE);
     const bool is_same_keyspace = bytes_equal(saved.keyspace, current->keyspace);
-    if (is_same_keyspace && bytes_equal(saved.cluster, current->cluster)) return true;
+    if (is_same_keyspace && bytes_equal(saved.cluster, current->cluster))
+        return bytes_equal(saved.prefixes, current->prefixes) ||
+               report_unusable_file(f, "was written with other --prefix options" ADVICE);
     const struct bytes theirs = is_same_keyspace ? saved.cluster : saved.keyspace;
     const struct bytes ours = is_same_keyspace ? current->cluster : current->keyspace;
     return print_failure("the cursor file %s belongs to %s '%.*s', not to '%.*s'" ADVICE, f->name,

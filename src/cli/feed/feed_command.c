@@ -15,6 +15,7 @@
 #include "host/os/memory.h"
 #include "mirror/feed/parse.h"
 #include "mirror/feed/streams.h"
+#include "mirror/mirror.h"
 
 static const char help[] =
     "usage: sennit feed [options] KEYSPACE\n"
@@ -31,6 +32,8 @@ static const char help[] =
     "  --from START             snapshot or now: where to start if there is no cursor\n"
     "                           file yet (default snapshot)\n"
     "  --once                   exit after the changes that were made before the start\n"
+    "  --prefix PREFIX          print only the keys that start with PREFIX; may be\n"
+    "                           repeated\n"
     "  --resnapshot             after a gap (GONE or LOST), print a new "
     "snapshot\n" HELP_SERVER "\n"
     "example: append all changes to a file, and continue after a restart\n"
@@ -48,6 +51,7 @@ enum {
 
 struct feed_job {
     const char *keyspace;
+    struct arg_list prefixes;
     bool is_once, may_resnapshot;
     /* With --from now, true until the cursor file has an id for each stream. No change is printed
      * until then. */
@@ -130,8 +134,7 @@ static bool finish_start_from_now(struct feed_job *job)
  * replaced the stream. */
 static bool start_new_snapshot(struct feed_job *job, struct feed_stream *s)
 {
-    const struct resp_value *names = feed_reader_query(
-        &job->reader, COMMAND_WORDS("KEYSPACE", "FEED", job->keyspace));
+    const struct resp_value *names = feed_reader_list_streams(&job->reader, job->keyspace);
 
     if (names == NULL) return print_failure("%s", job->reader.link.error);
     FOR_ELEMENTS (element, names) {
@@ -199,7 +202,8 @@ static bool handle_failure(struct feed_job *job, const struct feed_event *e)
 {
     const bool is_gap = has_error_code(e->reply, "GONE") || has_error_code(e->reply, "LOST");
 
-    if (is_gap && job->may_resnapshot) {
+    /* A key that is renamed into the prefixes must appear, even without --resnapshot. */
+    if (is_gap && (job->may_resnapshot || mirror_reply_is_error(e->reply, ERROR_FEED_RENAMED))) {
         print_problem("warning: starting a new snapshot after a gap in shard %u: %s",
                       e->stream->shard, e->error);
         return start_new_snapshot(job, e->stream);
@@ -266,8 +270,10 @@ static bool run_feed_loop(struct feed_job *job)
 
 static bool start_feed_job(struct feed_job *job, const struct cli_target *target, bool is_from_now)
 {
-    const struct feed_reader_options options = {
-        .block_ms = job->is_once ? ONCE_BLOCK_MS : FEED_BLOCK_MS, .count = FEED_XREAD_COUNT};
+    const struct feed_reader_options options = {.block_ms = job->is_once ? ONCE_BLOCK_MS
+                                                                         : FEED_BLOCK_MS,
+                                                .count = FEED_XREAD_COUNT,
+                                                .prefixes = &job->prefixes};
 
     if (fcntl(STDOUT_FILENO, F_GETFD) < 0) return feed_lines_report_error(errno);
     if (job->file.name != NULL && !cursor_file_open(&job->file, job->file.name)) return false;
@@ -295,12 +301,14 @@ int command_feed(int n, const char *const *args)
         {"--cursor-file", .value = &job.file.name, .value_hint = "a file"},
         {"--from", .value = &from, .value_hint = "snapshot or now"},
         {"--once", .flag = &job.is_once},
+        {"--prefix", .values = &job.prefixes, .value_hint = "the start of a key"},
         {"--resnapshot", .flag = &job.may_resnapshot},
         {0}};
 
     if (print_help_if_requested(help, n, args)) return 0;
     if (cli_parse_args("feed", options, &target, n, args, &words) != 0) return 2;
     if (is_catalog && words.n != 0) return usage_error("feed: --catalog takes no keyspace");
+    if (is_catalog && job.prefixes.n > 0) return usage_error("feed: --catalog takes no --prefix");
     if (!is_catalog && words.n != 1)
         return usage_error("feed: expected one keyspace; see `sennit feed --help`");
     if (strcmp(from, "now") != 0 && strcmp(from, "snapshot") != 0)

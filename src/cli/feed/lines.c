@@ -38,6 +38,7 @@ void feed_lines_format(struct buf *out, uint32_t shard, const struct feed_entry 
     append_raw_json_field(out, "changes", "", entry->data, "");
     if (entry->snapshot.len > 0) json_add_text(out, "snapshot", entry->snapshot);
     if (value_map_get(entry->fields, "current") != NULL) json_add_bool(out, "current", true);
+    if (value_map_get(entry->fields, "merged") != NULL) json_add_bool(out, "merged", true);
     for (size_t i = 0; i < sizeof text_fields / sizeof *text_fields; i++) {
         const struct bytes text = row_get_text(entry->fields, text_fields[i]);
         if (text.len > 0) json_add_text(out, text_fields[i], text);

@@ -59,6 +59,15 @@ static bool is_key_included(const struct feed_encoder *enc, struct bytes key)
     return enc->filter.includes_key == NULL || enc->filter.includes_key(enc->filter.ctx, key);
 }
 
+static bool is_portable_included(const struct feed_encoder *enc, const struct effect *e)
+{
+    struct bytes name;
+
+    if (portable_effect_key(e, &name)) return is_key_included(enc, name);
+    return enc->filter.includes_key == NULL || e->key.at[0] == SYSTEM_LOCK ||
+           e->key.at[0] == SYSTEM_FENCING_TOKEN;
+}
+
 /* Starts encoding `e`, whose encoded form is `raw`, unless the filter excludes it. Returns false if
  * the effect cannot be expressed, so that the reader would miss data. */
 static bool begin_effect(struct feed_encoder *enc, struct effect *e, struct bytes raw,
@@ -67,12 +76,15 @@ static bool begin_effect(struct feed_encoder *enc, struct effect *e, struct byte
     const bool is_portable = enc->form == FEED_FULL && effect_is_portable(e);
 
     if (!is_portable && !feed_effect_changes_user_data(e)) return true;
-    const bool is_included = is_portable || e->kind == EFFECT_FLUSH || is_key_included(enc, e->key);
+    const bool is_included = is_portable ? is_portable_included(enc, e)
+                                         : e->kind == EFFECT_FLUSH || is_key_included(enc, e->key);
 
     if (e->kind == EFFECT_RENAME && is_key_included(enc, e->value) != is_included) {
-        /* A collection that the filter excluded was renamed to an included key. The reader needs
-         * its elements, but the log does not contain them. */
-        if (!is_included) return false;
+        if (!is_included) {
+            if (enc->filter.on_renamed_in == NULL) return false;
+            enc->filter.on_renamed_in(enc->filter.ctx, e->value);
+            return true;
+        }
         *e = (struct effect){.kind = EFFECT_DELETE, .flags = EFFECT_WAS_COLLECTION, .key = e->key};
         raw.len = 0;
         if (enc->form != FEED_JSON) effect_encode(out, e);

@@ -21,10 +21,14 @@
 
 enum feed_form { FEED_JSON = 1, FEED_RAW, FEED_FULL };
 
-/* Selects the keys whose changes are encoded. If `includes_key` is NULL, all keys are. */
+/* Selects the keys whose changes are encoded. If `includes_key` is NULL, all keys are. Otherwise
+ * the filter also selects locks by name, and omits request ids, whose replies may show any key. */
 struct feed_filter {
     bool (*includes_key)(void *ctx, struct bytes key);
     void *ctx;
+    /* If not NULL, is called instead of FEED_GAP when an excluded collection is renamed to the
+     * included `key`. The caller must then supply the value, which the log does not contain. */
+    void (*on_renamed_in)(void *ctx, struct bytes key);
 };
 
 enum feed_result {

@@ -23,8 +23,14 @@ bool feed_name_parse_text(struct bytes text, struct feed_name *out)
         !bytes_skip_prefix(&text, ":") || !bytes_pop_until(&text, ':', &number) ||
         !parse_i64(number, &group) || group < 0 || group > UINT32_MAX)
         return false;
-    const bool has_form = bytes_pop_until(&text, ':', &digits);
+    bool has_form = bytes_pop_until(&text, ':', &digits);
     if (!hex_parse_number(has_form ? digits : text, CLUSTER_DIGITS, &cluster)) return false;
+    out->prefixes = BYTES_OF("");
+    if (has_form && bytes_skip_prefix(&text, "prefix=")) {
+        has_form = bytes_pop_until(&text, ':', &out->prefixes);
+        if (!has_form) out->prefixes = text;
+        if (!feed_prefixes_are_valid(out->prefixes)) return false;
+    }
     out->group.v = (uint32_t)group;
     out->cluster = (uint32_t)cluster;
     out->form = !has_form ? FEED_JSON : bytes_equal_str(text, "raw") ? FEED_RAW : FEED_FULL;
@@ -39,7 +45,7 @@ static uint32_t cluster_id_prefix(const struct meta *m)
 struct feed_name feed_name_for_shard(const struct meta *m, struct bytes keyspace,
                                      struct group_id group)
 {
-    return (struct feed_name){keyspace, group, cluster_id_prefix(m), FEED_JSON};
+    return (struct feed_name){keyspace, group, cluster_id_prefix(m), FEED_JSON, BYTES_OF("")};
 }
 
 struct bytes feed_name_format(const struct feed_name *name, char out[FEED_NAME_MAX])
@@ -47,8 +53,9 @@ struct bytes feed_name_format(const struct feed_name *name, char out[FEED_NAME_M
     static const char *const suffixes[] = {
         [FEED_JSON] = "", [FEED_RAW] = ":raw", [FEED_FULL] = ":full"};
 
-    snprintf(out, FEED_NAME_MAX, "__feed__:{%.*s}:%u:%08x%s", BYTES_ARGS(name->keyspace),
-             name->group.v, name->cluster, suffixes[name->form]);
+    snprintf(out, FEED_NAME_MAX, "__feed__:{%.*s}:%u:%08x%s%.*s%s", BYTES_ARGS(name->keyspace),
+             name->group.v, name->cluster, name->prefixes.len > 0 ? ":prefix=" : "",
+             BYTES_ARGS(name->prefixes), suffixes[name->form]);
     return bytes_of_str(out);
 }
 
@@ -56,6 +63,7 @@ bool feed_name_is_supported(const struct meta *m, const struct feed_name *name)
 {
     const bool needs_full_feed = name->form == FEED_FULL || feed_name_is_catalog(name);
 
+    if (name->prefixes.len > 0) return m->cluster.feature_level >= META_FEATURE_FEED_PREFIXES;
     return m->cluster.feature_level >=
            (needs_full_feed ? META_FEATURE_FULL_FEED : META_FEATURE_FEED);
 }

@@ -1,16 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The names of change feed streams: __feed__:{KEYSPACE}:GROUP:CLUSTER, optionally followed
- * by :raw or :full. CLUSTER is the first 8 hexadecimal digits of the cluster id. The catalog
- * stream has the keyspace `*` and the group of the meta shard.
+ * by :prefix=TEXT (feed_prefixes.h), and then by :raw or :full. CLUSTER is the first 8 hexadecimal
+ * digits of the cluster id. The catalog stream has the keyspace `*` and the group of the meta
+ * shard. Its prefixes apply only to the streams that it announces.
  *
  * A name is "well-formed" if it has this syntax, and "live" if it also names a shard of this
  * cluster. Only live names are reserved. Any other name may be an ordinary key. */
 #pragma once
 
 #include "data/feed/encoder.h"
+#include "meta/feed/feed_prefixes.h"
 #include "meta/meta.h"
 
-enum { FEED_NAME_MAX = META_NAME_MAX + 40 };
+enum { FEED_NAME_MAX = META_NAME_MAX + 48 + FEED_PREFIX_TEXT_MAX };
 
 #define FEED_CATALOG_KEYSPACE BYTES_OF("*")
 
@@ -19,6 +21,7 @@ struct feed_name {
     struct group_id group;
     uint32_t cluster;
     enum feed_form form;
+    struct bytes prefixes; /* Empty if the stream has all keys. */
 };
 
 static inline bool feed_name_is_catalog(const struct feed_name *name)

@@ -223,6 +223,7 @@ bool comparer_open(struct comparer *c, const struct mirror_options *options)
         if (!scanner_open(&c->sides[side], &c->mem, (enum side)side,
                           side == SIDE_SOURCE ? &options->from : &options->to))
             return false;
+        c->sides[side].prefixes = &options->prefixes;
     }
     c->error = c->target.error;
     return target_open(&c->target, &options->to) == MIRROR_OK;

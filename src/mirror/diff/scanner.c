@@ -133,6 +133,18 @@ uint64_t scanner_estimate_keys(struct scanner *c, struct bytes keyspace)
     return sum + shard_keys;
 }
 
+static const struct resp_value *list_streams(struct scanner *c, struct bytes keyspace)
+{
+    struct bytes args[3 + 2 * CLI_ARGS_MAX] = {BYTES_OF("KEYSPACE"), BYTES_OF("FEED"), keyspace};
+    uint32_t n = 3;
+
+    for (int i = 0; c->prefixes != NULL && i < c->prefixes->n; i++) {
+        args[n++] = BYTES_OF("PREFIX");
+        args[n++] = bytes_of_str(c->prefixes->items[i]);
+    }
+    return call(c, args, n);
+}
+
 bool scanner_describe(struct scanner *c, struct bytes keyspace, struct keyspace_summary *out)
 {
     const struct resp_value *reply = call(c,
@@ -145,7 +157,7 @@ bool scanner_describe(struct scanner *c, struct bytes keyspace, struct keyspace_
     const struct bytes mode = row_get_text(reply, "mode");
     out->exists = true;
     out->has_leader = bytes_equal_str(mode, "raft") || bytes_equal_str(mode, "primary");
-    reply = call(c, WORDS(BYTES_OF("KEYSPACE"), BYTES_OF("FEED"), keyspace));
+    reply = list_streams(c, keyspace);
     if (reply == NULL || reply->kind == VALUE_ERROR) return false;
     if (reply->kind != VALUE_ARRAY || reply->n == 0) return fail_as_unexpected(c);
     for (uint32_t i = 0; i < reply->n; i++) {

@@ -4,6 +4,7 @@
  * A function that returns false or NULL has set `error`. A scan cannot continue after that. */
 #pragma once
 
+#include "libclient/arg_list.h"
 #include "libclient/cluster_link.h"
 #include "mirror/diff/key_table.h"
 #include "mirror/diff/scan_cost.h"
@@ -13,6 +14,7 @@ struct scanner {
     enum side side;
     struct cluster_link link;
     struct hash_options options;
+    const struct arg_list *prefixes; /* If not NULL, scanner_describe() lists streams with them. */
     /* If not NULL, is called before each request. */
     void (*on_progress)(void *context);
     /* If not NULL, is called before each entry of a snapshot. The result false fails the scan. */

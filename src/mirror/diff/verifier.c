@@ -107,6 +107,7 @@ static const char *compare_once(struct verifier *v, struct comparison *out)
     bool ok = comparer_open(c, &v->options);
 
     memcpy(c->catalog_name, v->catalog_name, sizeof c->catalog_name);
+    c->sides[SIDE_TARGET].prefixes = NULL; /* A partial copy must have no other keys. */
     c->is_target_current = true;
     c->watch = watch_keys;
     c->context = v;

@@ -196,6 +196,7 @@ static struct cluster_entry accept_entry(struct cluster_feed *f, struct cluster_
                                   .effects = e->data,
                                   .commit_ms = row_parse_number(e->fields, "commit"),
                                   .begins_snapshot = bytes_equal_str(e->snapshot, "begin"),
+                                  .is_merged = row_get_text(e->fields, "merged").len > 0,
                                   .is_txn_part = row_get_text(e->fields, "txn").len > 0,
                                   .txn_shards = row_get_text(e->fields, "shards"),
                                   .ends_stream = e->next.len > 0,
@@ -356,7 +357,7 @@ static void repair_stream(struct cluster_feed *f, struct cluster_stream *s, bool
 static void repair_failed_streams(struct cluster_feed *f)
 {
     const struct resp_value *entry = source_find_first_entry(
-        feed_reader_query(&f->reader, COMMAND_WORDS("XREAD", "STREAMS", f->catalog_name, "0")));
+        feed_reader_query(&f->reader, COMMAND_WORDS("XREAD", "STREAMS", f->catalog_stream, "0")));
     const struct bytes streams = row_get_text(entry != NULL ? value_array_at(entry, 1) : NULL,
                                               "streams");
 
@@ -372,8 +373,7 @@ static void repair_failed_streams(struct cluster_feed *f)
 
 static void find_catalog_stream(struct cluster_feed *f)
 {
-    const struct resp_value *names = feed_reader_query(&f->reader,
-                                                       COMMAND_WORDS("KEYSPACE", "FEED", "*"));
+    const struct resp_value *names = feed_reader_list_streams(&f->reader, "*");
     const struct cluster_link *l = &f->reader.link;
     struct stream_name_parts parts;
 
@@ -384,7 +384,10 @@ static void find_catalog_stream(struct cluster_feed *f)
                !parse_feed_stream_name(value_text(names + 1), &parts)) {
         stop_on_unexpected_reply(f);
     } else {
-        snprintf(f->catalog_name, sizeof f->catalog_name, "%.*s:full", BYTES_ARGS(names[1].text));
+        const struct bytes name = names[1].text;
+        snprintf(f->catalog_stream, sizeof f->catalog_stream, "%.*s:full", BYTES_ARGS(name));
+        snprintf(f->catalog_name, sizeof f->catalog_name, "%.*s:full",
+                 (int)(parts.cluster.at + parts.cluster.len - name.at), (const char *)name.at);
     }
 }
 
@@ -392,8 +395,8 @@ enum cluster_feed_state cluster_feed_open(struct cluster_feed *f,
                                           const struct cluster_feed_options *options,
                                           const struct cluster_feed_sink *sink)
 {
-    static const struct feed_reader_options reading = {.block_ms = BLOCK_MS,
-                                                       .count = FEED_XREAD_COUNT};
+    const struct feed_reader_options reading = {
+        .block_ms = BLOCK_MS, .count = FEED_XREAD_COUNT, .prefixes = options->prefixes};
 
     *f = (struct cluster_feed){.state = CLUSTER_FEED_RUNNING,
                                .options = *options,
@@ -419,7 +422,7 @@ void cluster_feed_close(struct cluster_feed *f)
 
 void cluster_feed_start(struct cluster_feed *f)
 {
-    const struct stream_position p = {.name = bytes_of_str(f->catalog_name), .id = BYTES_OF("0")};
+    const struct stream_position p = {.name = bytes_of_str(f->catalog_stream), .id = BYTES_OF("0")};
 
     if (cluster_feed_add_stream(f, &p) == NULL) stop_on_unexpected_reply(f);
 }

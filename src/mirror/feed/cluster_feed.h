@@ -19,6 +19,7 @@
 #include "data/archive/completeness.h"
 #include "data/archive/cut_tracker.h"
 #include "libclient/arg_list.h"
+#include "meta/feed/feed_name.h"
 #include "mirror/feed/reader.h"
 
 enum { CATALOG_SHARD = 0 }; /* The shard number of the catalog stream. */
@@ -71,6 +72,8 @@ struct cluster_entry {
     struct completeness completeness;
     /* A snapshot may begin again, for example after a failover. Its first effect is a flush. */
     bool begins_snapshot, ends_snapshot;
+    /* The entry has several log entries (feed/renamed.h), and the latest of their commit times. */
+    bool is_merged;
     bool is_txn_part;
     struct bytes txn_shards; /* Of a part: all shards, or its own and the hub, with commas. */
     bool ends_stream;        /* A resharding or a DROP has ended the stream. */
@@ -107,6 +110,8 @@ struct cluster_feed_options {
     const struct arg_list *keyspaces;
     /* If not NULL and open, a link to `target` that the feed takes over. */
     struct cluster_link *link;
+    const struct arg_list
+        *prefixes; /* The prefixes of the keys to follow. NULL or empty for all. */
 };
 
 enum cluster_feed_state {
@@ -129,7 +134,9 @@ struct cluster_feed {
      * each of the reader's streams is its struct cluster_stream. */
     struct feed_reader reader;
     char catalog_name[64]; /* The name of the catalog stream, which identifies the cluster. */
-    int feature_level;     /* From the catalog's entries. 0 stands for level 5. */
+    /* The name with the prefixes, under which the feed reads that stream. */
+    char catalog_stream[FEED_NAME_MAX];
+    int feature_level; /* From the catalog's entries. 0 stands for level 5. */
     /* The sink may set this. A shard's permanent error is then a problem that the feed retries. */
     bool retries_refused_streams;
 
@@ -180,6 +187,11 @@ int64_t cluster_feed_closed_time(const struct cluster_feed *f, const struct clus
 static inline bool cluster_stream_is_stalled(const struct cluster_stream *s)
 {
     return s->stall.is_reported;
+}
+/* Returns the error reply that has stopped the stream, or NULL. */
+static inline const char *cluster_stream_failure(const struct cluster_stream *s)
+{
+    return s->failure;
 }
 /* Returns whether any stream is stalled. */
 bool cluster_feed_has_stall(const struct cluster_feed *f);

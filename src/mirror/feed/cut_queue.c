@@ -12,7 +12,7 @@ struct queued_entry {
     int64_t closed_ms;
     struct bytes completeness; /* A struct completeness if the entry is a state, or empty. */
     size_t size;
-    bool is_early, ends_stream;
+    bool is_early, is_merged, ends_stream;
     bool is_done; /* The entry is released, or has nothing to release. */
     uint8_t storage[];
 };
@@ -57,6 +57,7 @@ static void drop_first_entry(struct cut_queue *q, struct cut_stream *s)
     struct queued_entry *e = s->first;
 
     s->first = e->next;
+    s->n_merged -= e->is_merged;
     q->bytes -= e->size;
     mem_free(q->mem, e, e->size);
 }
@@ -129,13 +130,15 @@ static struct queued_entry *append_entry(struct cut_queue *q, struct cut_stream 
         .entry = {.commit_ms = e->commit_ms, .begins_snapshot = e->begins_snapshot},
         .closed_ms = e->closed_ms,
         .size = size,
-        .is_early = s->is_early,
+        .is_early = s->is_early || e->is_merged,
+        .is_merged = e->is_merged,
         .ends_stream = e->ends_stream};
     copy->entry.id = copy_to(&at, e->id);
     copy->entry.effects = copy_to(&at, e->effects);
     copy->entry.adopted = copy_to(&at, e->adopted);
     copy->completeness = copy_to(&at, completeness);
     s->has_states |= e->is_state;
+    s->n_merged += e->is_merged;
     *(s->first != NULL ? &s->last->next : &s->first) = copy;
     s->last = copy;
     q->bytes += size;
@@ -164,6 +167,7 @@ void cut_queue_push(struct cut_queue *q, struct cut_stream *s, const struct clus
         s->is_early = true;
     }
     struct queued_entry *copy = append_entry(q, s, e);
+    if (e->is_merged) return;
     if (s->is_early)
         s->is_early = e->commit_ms == 0;
     else if (e->effects.len > 0 || s->group != NULL)
@@ -286,7 +290,9 @@ static void release_early_entries(struct release *r, struct cut_stream *s)
     while (s->first != NULL && s->first->is_early && r->early_bytes < r->q->batch_bytes) {
         const int64_t commit_ms = s->first->entry.commit_ms;
         r->early_bytes += s->first->size;
-        s->floor_ms = commit_ms != 0 ? commit_ms + 1 : INT64_MAX;
+        s->floor_ms = s->first->is_merged ? max_i64(s->floor_ms, commit_ms + 1)
+                      : commit_ms != 0    ? commit_ms + 1
+                                          : INT64_MAX;
         release_entry(r, s, s->first);
         drop_done_entries(r->q, s);
     }
@@ -328,7 +334,7 @@ static void release_stream(struct release *r, struct cut_stream *s)
         s->is_settled = s->floor_ms <= time_ms && s->before_ms <= time_ms &&
                         (s->first == NULL || !s->first->is_early);
     }
-    s->is_settled &= time_ms > 0 && s->closed_ms >= time_ms &&
+    s->is_settled &= time_ms > 0 && s->n_merged == 0 && s->closed_ms >= time_ms &&
                      (!s->has_states || s->completeness.time_ms != 0);
     r->batch.is_cut &= s->is_settled || s->is_loading;
 }

@@ -10,6 +10,7 @@
  * Some entries are released before any cut includes them, because they may not fit in memory: those
  * of a snapshot, and large groups of entries that share the commit time of their last entry. These
  * *early* entries leave their stream unsettled until a batch's time has passed that commit time.
+ * A merged entry is early too, because no cut may lie between the commit times of its parts.
  *
  * A stream's log is not in the order of commit times, so an entry may be released while an earlier
  * one waits. struct cut_position describes the released entries exactly, after every batch. */
@@ -58,6 +59,7 @@ struct cut_stream {
     struct queued_entry *first, *last;
     struct queued_entry *group; /* The first entry that still lacks its commit time, or NULL. */
     size_t group_bytes;
+    uint32_t n_merged; /* The number of buffered entries that are merged. */
     bool is_early;     /* The next entries are early. */
     bool is_replaying; /* The stream has been resumed, and has not reached `ahead_id` again. */
     bool is_successor; /* An earlier stream may have the same keys. */
@@ -110,6 +112,11 @@ struct cut_batch cut_queue_release(struct cut_queue *q, bool is_forced, cut_rele
 
 /* Returns whether the entry that announces the stream has been released. */
 bool cut_stream_exists(const struct cut_queue *q, const struct cut_stream *s);
+/* Returns whether the stream's next entries may have been released before it was resumed. */
+static inline bool cut_stream_is_replaying(const struct cut_stream *s)
+{
+    return s->is_replaying;
+}
 /* Returns whether more entries of the stream are needed for a batch after `time_ms`. */
 bool cut_stream_is_needed(const struct cut_queue *q, const struct cut_stream *s, int64_t time_ms);
 /* Returns the stream's position, which is valid until the next call on the queue. */

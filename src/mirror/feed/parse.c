@@ -50,6 +50,8 @@ bool parse_feed_stream_name(struct bytes text, struct stream_name_parts *out)
         return false;
     out->shard = (uint32_t)shard;
     out->cluster = pop_span(&text, HEX_DIGITS, true);
+    out->prefixes = bytes_skip_prefix(&text, ":prefix=") ? pop_span(&text, HEX_DIGITS ",", true)
+                                                         : BYTES_OF("");
     out->is_raw = bytes_skip_prefix(&text, ":raw");
     if (!out->is_raw) bytes_skip_prefix(&text, ":full");
     return text.len == 0 && out->cluster.len == CLUSTER_ID_BYTES && out->keyspace.len > 0 &&

@@ -4,9 +4,11 @@
 
 #include "base/bytes.h"
 
-/* The parts of "__feed__:{KEYSPACE}:SHARD:CLUSTER", which may end with ":raw" or ":full". */
+/* The parts of "__feed__:{KEYSPACE}:SHARD:CLUSTER", which ":prefix=TEXT" and then ":raw" or ":full"
+ * may follow. */
 struct stream_name_parts {
     struct bytes keyspace, cluster;
+    struct bytes prefixes; /* Equal for streams with the same prefixes, and empty without any. */
     uint32_t shard;
     bool is_raw;
 };

@@ -194,8 +194,8 @@ static bool send_xread(const struct feed_reader *r, struct feed_stream *s)
     args[n++] = "STREAMS";
     args[n++] = s->name;
     args[n++] = s->id;
-    /* A MODE multi id may be too long for the socket's buffer. */
-    const bool is_long = strlen(s->id) > 4096;
+    /* A MODE multi id, or a name with prefixes, may be too long for the socket's buffer. */
+    const bool is_long = strlen(s->name) + strlen(s->id) > 4096;
     if (is_long) resp_client_set_blocking(&s->client, true);
     const bool sent = resp_client_send_command(&s->client, n, args);
     if (is_long) resp_client_set_blocking(&s->client, false);

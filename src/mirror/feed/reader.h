@@ -26,6 +26,7 @@
 
 #include <poll.h>
 
+#include "libclient/arg_list.h"
 #include "libclient/cluster_link.h"
 
 enum { FEED_BLOCK_MS = 5000, FEED_XREAD_COUNT = 10000 };
@@ -34,7 +35,8 @@ struct feed_reader_options {
     bool is_raw; /* feed_reader_add_keyspace() appends ":raw" to the stream names. */
     /* The BLOCK of each XREAD, such as FEED_BLOCK_MS. With 0, XREAD does not block. */
     unsigned block_ms;
-    unsigned count; /* The COUNT of each XREAD, such as FEED_XREAD_COUNT. */
+    unsigned count;                  /* The COUNT of each XREAD, such as FEED_XREAD_COUNT. */
+    const struct arg_list *prefixes; /* For feed_reader_list_streams(). May be NULL. */
 };
 
 enum feed_request { FEED_REQUEST_NONE, FEED_REQUEST_READ, FEED_REQUEST_INFO, FEED_REQUEST_NODES };
@@ -158,6 +160,8 @@ const struct resp_value *feed_reply_entries(const struct resp_value *reply);
 /* Sends a command whose failure does not matter, without waiting for the reply. The command is
  * executed before any later query. A permanent error reply sets r->notify_error in a later call. */
 void feed_reader_notify(struct feed_reader *r, int n, const char *const *args);
+/* Sends KEYSPACE FEED with the reader's prefixes, as feed_reader_query() does. */
+const struct resp_value *feed_reader_list_streams(struct feed_reader *r, const char *keyspace);
 /* Adds the current streams of a keyspace in slot order, starting after `id` ("0" or "$").
  * Returns false on failure, with the reason in link.error. */
 MUST_USE bool feed_reader_add_keyspace(struct feed_reader *r, const char *keyspace, const char *id);

@@ -9,6 +9,7 @@
 #include "base/buf.h"
 #include "host/os/allocation.h"
 #include "host/os/memory.h"
+#include "meta/feed/feed_name.h"
 #include "mirror/feed/parse.h"
 
 char *feed_copy_text(struct bytes text)
@@ -54,16 +55,29 @@ struct feed_stream *feed_reader_add_stream(struct feed_reader *r, struct bytes n
     return s;
 }
 
+const struct resp_value *feed_reader_list_streams(struct feed_reader *r, const char *keyspace)
+{
+    const struct arg_list *prefixes = r->options.prefixes;
+    const char *args[3 + 2 * CLI_ARGS_MAX] = {"KEYSPACE", "FEED", keyspace};
+    int n = 3;
+
+    for (int i = 0; prefixes != NULL && i < prefixes->n; i++) {
+        args[n++] = "PREFIX";
+        args[n++] = prefixes->items[i];
+    }
+    return feed_reader_query(r, n, args);
+}
+
 bool feed_reader_add_keyspace(struct feed_reader *r, const char *keyspace, const char *id)
 {
-    const struct resp_value *names = feed_reader_query(r,
-                                                       COMMAND_WORDS("KEYSPACE", "FEED", keyspace));
+    const struct resp_value *names = feed_reader_list_streams(r, keyspace);
+
     if (names == NULL) return false;
 
     bool ok = names->kind == VALUE_ARRAY && names->n > 0;
     for (uint32_t i = 0; ok && i < names->n; i++) {
         const struct bytes text = value_text(value_array_at(names, i));
-        char name[512];
+        char name[FEED_NAME_MAX];
         snprintf(name, sizeof name, "%.*s%s", BYTES_ARGS(text), r->options.is_raw ? ":raw" : "");
         ok = feed_reader_find_stream(r, bytes_of_str(name)) != NULL ||
              feed_reader_add_stream(r, bytes_of_str(name), bytes_of_str(id), BYTES_OF("")) != NULL;

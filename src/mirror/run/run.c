@@ -55,14 +55,38 @@ static int run_below_level_5(const struct mirror_options *options, const char *s
     return legacy_mirror_run(options);
 }
 
+/* Returns whether a cluster accepts the values of --prefix, and prints an error if not. The target
+ * needs the same feature level as the source, because it stores the names of the streams. */
+static bool accepts_prefixes(const struct mirror_options *options, const struct cli_target *address,
+                             const char *side)
+{
+    struct feed_reader r;
+
+    if (options->prefixes.n == 0) return true;
+    const bool ok = feed_reader_open(
+                        &r, address,
+                        &(struct feed_reader_options){.prefixes = &options->prefixes}) &&
+                    feed_reader_list_streams(&r, "*") != NULL;
+    if (!ok) print_problem("%s: cannot use --prefix: %s", side, r.link.error);
+    feed_reader_close(&r);
+    return ok;
+}
+
+static bool both_accept_prefixes(const struct mirror_options *options)
+{
+    return accepts_prefixes(options, &options->from, "source") &&
+           accepts_prefixes(options, &options->to, "target");
+}
+
 /* The standby reuses the link to the source, because that cluster is usually distant. */
 int mirror_run(const struct mirror_options *options)
 {
     struct cluster_link source;
     bool is_source_new = false, is_target_new = false;
     const bool ok = open_and_probe(&source, &options->from, "source", &is_source_new) &&
-                    probe_level(&options->to, "target", &is_target_new);
-    const bool is_standby = is_source_new && is_target_new;
+                    probe_level(&options->to, "target", &is_target_new) &&
+                    both_accept_prefixes(options);
+    const bool is_standby = ok && is_source_new && is_target_new;
     const int code = is_standby ? standby_run(options, &source) : 1;
 
     link_close(&source);
@@ -75,7 +99,7 @@ int mirror_compare(const struct mirror_options *options)
     bool is_source_new, is_target_new;
 
     if (!probe_level(&options->from, "source", &is_source_new) ||
-        !probe_level(&options->to, "target", &is_target_new))
+        !probe_level(&options->to, "target", &is_target_new) || !both_accept_prefixes(options))
         return 1;
     if (is_source_new && is_target_new) return mirror_compare_clusters(options);
     return print_problem(

@@ -13,6 +13,7 @@ struct contents {
     bool has_old_cursors; /* Every shard has a cursor of version 0.3.0. */
     bool is_partial;      /* The first snapshot is not complete. */
     bool has_other_source;
+    bool has_other_prefixes; /* The keys were copied with other values of --prefix. */
 };
 
 static struct contents inspect_contents(const struct session *s, const struct target_keyspace *k)
@@ -22,8 +23,11 @@ static struct contents inspect_contents(const struct session *s, const struct ta
     struct stream_name_parts source;
     struct mirror_cursor cursor;
 
+    check(parse_feed_stream_name(bytes_of_str(s->feed.catalog_stream), &source));
     if (get_saved_state(k, &state))
         return (struct contents){
+            .has_other_prefixes = cursor_remaining(&state.streams) > 0 &&
+                                  !bytes_equal(keyspace_state_prefixes(&state), source.prefixes),
             .has_state = true,
             .has_cursor = true,
             .is_partial = k->record.state == RECORD_LOADING,
@@ -33,12 +37,12 @@ static struct contents inspect_contents(const struct session *s, const struct ta
         k->record.first_shard == k->first_shard)
         return (struct contents){.has_cursor = true, .is_partial = true};
     struct contents c = {.has_old_cursors = k->has_leader};
-    check(parse_feed_stream_name(catalog_name, &source));
     for (const struct target_shard *shard = k->shards; shard < k->shards + k->n_shards; shard++) {
         const struct bytes text = bytes_of_str(shard->cursor);
         const bool is_old = mirror_cursor_parse(text, &cursor);
         c.has_cursor |= text.len > 0;
         c.has_old_cursors &= is_old;
+        c.has_other_prefixes |= is_old && source.prefixes.len > 0;
         c.is_partial |= mirror_cursor_is_partial(text);
         c.has_other_source |= text.len > 0 &&
                               !(is_old && bytes_equal(cursor.name.cluster, source.cluster));
@@ -108,6 +112,10 @@ static enum mirror_result admit_read_only(struct session *s, const struct target
     if (p->is_replacing) return MIRROR_OK;
     if (c.has_other_source && rewind_get_flags(k) >= 0)
         return rewind_fail(s, k->name, "the target mirrors another source");
+    if (c.has_other_prefixes && !c.has_other_source)
+        return session_fail(s, k->name, MIRROR_FAILED,
+                            "the target was copied with other prefixes; repeat the --prefix "
+                            "options of that run, or use --replace to change them");
     if (k->record.state != RECORD_IN_JOURNAL &&
         (c.has_other_source || (c.has_cursor ? k->was_written && !c.is_partial : k->has_keys)))
         return session_fail(s, k->name, MIRROR_FAILED, "the target %s; --replace deletes its data",

@@ -58,9 +58,11 @@ static enum mirror_result use_regions_of_servers(struct target *t, struct policy
     return result == MIRROR_FAILED ? MIRROR_OK : result;
 }
 
-/* Returns the size of the source's keyspace, which is 0 without MAXMEMORY and EVICT. */
+/* Returns the size of the source's keyspace, which is 0 without MAXMEMORY and EVICT. The size of a
+ * partial copy is unknown, and also counts as 0. */
 static uint64_t fetch_source_bytes(struct session *s, const char *name)
 {
+    if (standby_is_partial(s->standby)) return 0;
     const struct resp_value *info = feed_reader_query(&s->feed.reader,
                                                       COMMAND_WORDS("KEYSPACE", "INFO", name));
 
@@ -132,7 +134,9 @@ enum mirror_result limits_add_to_disks(struct session *s, const struct target_ke
                                        const char *policy, struct buf *disks)
 {
     struct target *t = &s->target;
-    const uint64_t source_bytes = fetch_source_disk_bytes(s, k->name);
+    const uint64_t source_bytes = standby_is_partial(s->standby)
+                                      ? 0
+                                      : fetch_source_disk_bytes(s, k->name);
 
     if (source_bytes == 0) return MIRROR_OK;
     const enum mirror_result result = TARGET_CALL(t, -1, "KEYSPACE", "INFO",

@@ -184,11 +184,19 @@ static void discard_staged_pages(struct promotion *p, const struct target_keyspa
 static enum mirror_result check_complete(struct promotion *p)
 {
     const struct target_keyspace *k;
+    struct keyspace_state state;
 
     for (uint64_t at = 0; (k = next_mirror(p, &at)) != NULL;) {
         bool is_partial = k->record.state == RECORD_LOADING;
         for (uint32_t i = 0; i < k->n_shards && k->record.state == RECORD_NONE; i++)
             is_partial |= mirror_cursor_is_partial(bytes_of_str(k->shards[i].cursor));
+        if (p->names->n == 0 && get_saved_state(k, &state) &&
+            keyspace_state_prefixes(&state).len > 0)
+            return target_set_error(p->t, MIRROR_FAILED,
+                                    "%s: the target is no standby, because it has only the keys "
+                                    "of --prefix; nothing was promoted; name the keyspaces to "
+                                    "promote them anyway",
+                                    k->name);
         if (is_partial)
             return target_set_error(p->t, MIRROR_FAILED,
                                     "%s: the first snapshot is not complete, so keys are missing; "
@@ -281,10 +289,13 @@ static void print_promotion(struct promotion *p, const struct target_keyspace *k
     const bool is_known = cut.completeness.time_ms != 0, is_multi = !k->has_leader && !k->is_paxos;
     const int64_t time_ms = is_known ? cut.completeness.time_ms : cut.cut_ms;
     char time[TIMESTAMP_TEXT_MAX], text[EXCEPTION_TEXT_SIZE];
+    struct keyspace_state own;
     const char *exception = is_multi ? describe_exception_suffix(&cut.completeness, text) : "";
 
     if (!is_known && !k->has_leader)
         exception = " (except for writes that had not reached the mirror by then)";
+    if (get_saved_state(k, &own) && keyspace_state_prefixes(&own).len > 0)
+        mirror_print(k->name, "this copy has only the keys of --prefix");
     if (cut.cut_ms > time_ms) p->later_cut_ms = max_i64(p->later_cut_ms, cut.cut_ms);
     if (time_ms == 0)
         mirror_print(k->name, "promoted");

@@ -127,8 +127,9 @@ void standby_registration_name(const struct standby *p, const char *target_clust
 {
     const bool is_all = standby_follows_all(p);
 
-    snprintf(out, MIRROR_RECORD_NAME_MAX, "%s%sto cluster %s",
-             is_all ? "" : p->options->keyspaces.items[0], is_all ? "" : " ", target_cluster);
+    snprintf(out, MIRROR_RECORD_NAME_MAX, "%s%s%sto cluster %s",
+             standby_is_partial(p) ? "part of " : "", is_all ? "" : p->options->keyspaces.items[0],
+             is_all ? "" : " ", target_cluster);
 }
 
 /* ---- sessions ---- */

@@ -118,6 +118,11 @@ static inline bool standby_follows_all(const struct standby *p)
     return p->options->keyspaces.n == 0;
 }
 
+static inline bool standby_is_partial(const struct standby *p)
+{
+    return p->options->prefixes.n > 0;
+}
+
 /* ---- session.c ---- */
 
 /* Implements mirror_run() at feature level 5. May take over the open link to the source. */

@@ -59,7 +59,7 @@ static enum mirror_result open_source(struct setup *u)
 {
     struct session *s = u->s;
     const struct cluster_feed_options options = {&u->p->options->from, &u->p->options->keyspaces,
-                                                 u->p->source_link};
+                                                 u->p->source_link, &u->p->options->prefixes};
     const struct cluster_feed_sink sink = session_make_sink(s);
 
     /* The server of --from may be the one that has just failed. */
@@ -71,7 +71,7 @@ static enum mirror_result open_source(struct setup *u)
     s->is_feed_open = true;
     if (cluster_feed_open(&s->feed, &options, &sink) != CLUSTER_FEED_RUNNING)
         return fail_in_source(s, s->feed.error);
-    if (!source_read_entry(&s->feed.reader, bytes_of_str(s->feed.catalog_name), BYTES_OF("0"),
+    if (!source_read_entry(&s->feed.reader, bytes_of_str(s->feed.catalog_stream), BYTES_OF("0"),
                            &u->catalog))
         return fail_in_source(s, s->feed.reader.link.error);
     cluster_feed_note_feature_level(&s->feed, u->catalog.fields);
@@ -615,7 +615,7 @@ static bool starts_later(const struct setup *u, const struct member *m)
 
 static enum mirror_result start_streams(struct setup *u)
 {
-    struct saved_stream catalog = {.name = bytes_of_str(u->s->feed.catalog_name),
+    struct saved_stream catalog = {.name = bytes_of_str(u->s->feed.catalog_stream),
                                    .position.id = u->catalog.id};
     struct keyspace_state state;
 

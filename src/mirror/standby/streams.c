@@ -130,6 +130,9 @@ static void on_entry(void *context, struct cluster_stream *source, const struct 
     if (stream == NULL) return;
     if (e->precedes_snapshots) session_restart_with_snapshots(s, stream->keyspace_name);
     if (e->omitted.len > 0 && standby_follows_all(s->standby)) (void)session_retry_quietly(s);
+    /* The target may have some of the merged log entries, so it is compared with the source. */
+    if (e->is_merged && cut_stream_is_replaying(&stream->cut))
+        (void)session_restart_comparing_all(s, stream->keyspace_name);
     suspension_note_entry(s, stream, e);
     cut_queue_push(&s->queue, &stream->cut, e);
 }
@@ -174,13 +177,21 @@ struct cluster_feed_sink session_make_sink(struct session *s)
 
 /* ---- gaps ---- */
 
+/* Returns whether a new snapshot may follow the error reply `gap`. A key that is renamed into the
+ * prefixes loses no write, so that gap needs no --resnapshot. */
+static bool may_resnapshot(const struct session *s, const char *gap)
+{
+    return s->standby->options->may_resnapshot ||
+           (gap != NULL && strcmp(gap, error_by_code(ERROR_FEED_RENAMED)->text) == 0);
+}
+
 /* A stream that the feed has removed stays unsettled until the catalog drops its keyspace. */
 static void handle_gap(struct session *s, struct followed_stream *stream)
 {
     struct followed_keyspace *k = session_find_keyspace(s, stream->cut.keyspace);
 
     if (stream->source == NULL) return;
-    if (!s->standby->options->may_resnapshot && !(k != NULL && k->is_copying)) {
+    if (!may_resnapshot(s, stream->gap) && !(k != NULL && k->is_copying)) {
         (void)session_fail(s, stream->keyspace_name, MIRROR_FAILED,
                            "source: shard %u: %s; the target is unchanged; --resnapshot replaces "
                            "its data",
@@ -205,27 +216,29 @@ static const struct followed_keyspace *find_only_keyspace_with_gap(const struct 
     return session_find_keyspace(s, bytes_of_str(source->feed->keyspace));
 }
 
-static bool may_resnapshot_all(const struct session *s)
+static bool may_resnapshot_all(const struct session *s, const char *gap)
 {
     const struct followed_keyspace *k;
 
     for (uint64_t at = 0; (k = session_next_keyspace(s, &at)) != NULL;)
-        if (!k->is_copying) return s->standby->options->may_resnapshot;
+        if (!k->is_copying) return may_resnapshot(s, gap);
     return true;
 }
 
 static enum mirror_result handle_feed_end(struct session *s)
 {
     const struct followed_keyspace *k = find_only_keyspace_with_gap(s);
+    const char *gap = s->feed.gap_stream != NULL ? cluster_stream_failure(s->feed.gap_stream)
+                                                 : NULL;
 
     if (s->feed.state == CLUSTER_FEED_REWOUND) return rewind_stop_session(s);
     if (s->feed.state != CLUSTER_FEED_GAP)
         return session_fail(s, s->feed.failed_keyspace, MIRROR_FAILED, "source: %s", s->feed.error);
     if (k != NULL && k->is_loading)
         s->standby->restarts_loading = true;
-    else if (k != NULL && (k->is_copying || s->standby->options->may_resnapshot))
+    else if (k != NULL && (k->is_copying || may_resnapshot(s, gap)))
         standby_mark_resharded(s->standby, k->name);
-    else if (may_resnapshot_all(s))
+    else if (may_resnapshot_all(s, gap))
         s->standby->needs_snapshots = true;
     else
         return session_fail(s, NULL, MIRROR_FAILED,

@@ -105,6 +105,17 @@ bool saved_stream_next(struct cursor *in, struct saved_stream *out)
            get_timestamp(in, &p->before_ms) && get_timestamp(in, &p->floor_ms);
 }
 
+struct bytes keyspace_state_prefixes(const struct keyspace_state *k)
+{
+    struct cursor in = k->streams;
+    struct stream_name_parts name;
+    struct saved_stream first;
+
+    return saved_stream_next(&in, &first) && parse_feed_stream_name(first.name, &name)
+               ? name.prefixes
+               : BYTES_OF("");
+}
+
 /* ---- the list of carried objects ---- */
 
 /* Finds an element, and sets `range` to its encoding. */

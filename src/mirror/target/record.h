@@ -85,6 +85,10 @@ void saved_stream_encode(struct buf *out, const struct saved_stream *s);
 /* Reads the next stream. Returns false at the end. */
 bool saved_stream_next(struct cursor *in, struct saved_stream *out);
 
+/* Returns the key prefixes in the names of the keyspace's streams, which are empty unless the
+ * keyspace is a partial copy. */
+struct bytes keyspace_state_prefixes(const struct keyspace_state *k);
+
 /* Returns whether a list of blobs has `kind` followed by `name`. */
 bool carried_contains(struct bytes carried, const char *kind, struct bytes name);
 /* Adds an element to the list, or removes the element. */

@@ -439,6 +439,8 @@ struct plan {
     uint32_t client_memory_bytes; /* maxmemory-clients, or 0 for the default. */
     struct plan_reshard reshard;
     bool feed_reader; /* All seeds have a reader of the change feed. */
+    /* If not NULL, the prefixes that all those readers request. The array ends with NULL. */
+    const char *const *feed_prefixes;
     /* Log entries have timestamps even in runs without a reader of the change feed. */
     bool timestamps_entries;
     /* The minimum number of keys in one part of a checkpoint. A part takes about 10 ms, so a

@@ -36,6 +36,12 @@ struct store_export {
      * far. The reader and its buffers belong to `temporary`. */
     struct key_effects *effects;
     uint64_t keys_read;
+    /* For store_export_select_key(). `is_pending` means that the key exists and is not open yet. */
+    struct {
+        bool is_set, is_pending;
+        struct data_key at;
+        uint8_t suffix[KEY_SUFFIX_MAX];
+    } selected;
     /* For store_export_use_full_form(). */
     bool is_full_form, uses_edits;
     uint16_t first_slot, last_slot;
@@ -482,6 +488,36 @@ void store_export_use_edits(struct store_export *x)
     x->uses_edits = true;
 }
 
+struct log_index store_export_select_key(struct store_export *x, struct bytes key)
+{
+    struct data_key *at = &x->selected.at;
+    struct engine_key stored;
+    struct item_record r;
+    struct bytes value;
+
+    x->state = AT_KEY;
+    x->selected.is_set = true;
+    at->position = key_position_of(key).v;
+    at->suffix = engine_key_suffix(key, x->selected.suffix);
+    engine_key_for_item(&stored, x->from.iter.root.gen, at->position, at->suffix);
+    x->selected.is_pending = checkpoint_iter_get(&x->from.iter, &stored, &value);
+    return x->selected.is_pending && record_decode(value, &r) ? r.changed_at_index
+                                                              : x->from.iter.root.index;
+}
+
+static void open_selected_key(struct store_export *x)
+{
+    struct item_record r;
+
+    if (!x->selected.is_pending) {
+        x->state = AT_DONE;
+        return;
+    }
+    x->selected.is_pending = false;
+    checkpoint_read_item(&x->from, &x->selected.at, &r);
+    if (r.type != ITEM_TOMBSTONE) key_effects_open(x->effects, &x->selected.at, &r, x->uses_edits);
+}
+
 /* Moves to the next key, and starts reading it as effects unless it is omitted. */
 static void open_next_key(struct store_export *x)
 {
@@ -561,7 +597,7 @@ static void put_effects(const void *arg)
         if (x->portable_kind != 0)
             put_portable_item(x, r->chunk);
         else if (!key_effects_next(x->effects, r->chunk))
-            open_next_key(x);
+            (x->selected.is_set ? open_selected_key : open_next_key)(x);
         const size_t work = EFFECT_WORK + r->chunk->len - before;
         *r->budget -= work < *r->budget && !x->from.iter.must_seek ? work : *r->budget;
     }

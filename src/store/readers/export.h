@@ -51,6 +51,11 @@ void store_export_use_full_form(struct store_export *x, uint16_t first_slot, uin
 /* Makes store_export_read_effects() read the types that have struct feed_edits as edits. */
 void store_export_use_edits(struct store_export *x);
 
+/* Makes store_export_read_effects() read only `key`, which must stay valid meanwhile. Returns the
+ * log index of the key's last change, or that of the checkpoint if the key is absent or corrupt.
+ * May be called again before or after a key is read. */
+struct log_index store_export_select_key(struct store_export *x, struct bytes key);
+
 enum export_effects_result {
     EXPORT_EFFECTS_MORE = 1, /* The budget is used up, and the chunk is incomplete. */
     EXPORT_EFFECTS_CHUNK,    /* The chunk is complete, and more chunks follow. */

@@ -12,12 +12,14 @@
 #include "unit.h"
 
 enum { N_STREAMS = 4, N_ENTRIES = 60, N_KEYS = 3, GROUPED_STREAM = N_STREAMS - 1, ID_MAX = 16 };
+enum { MERGED_STREAM = 1 };
 
 /* Stream 0 is the catalog. The last stream has groups of entries, as in MODE multi. */
 struct log_entry {
     int64_t commit_ms, closed_ms;
     bool shows_commit;
     uint32_t key;
+    int64_t earliest_ms; /* The earliest commit time of a merged entry's parts, or else 0. */
 };
 
 /* What a target stores. */
@@ -37,7 +39,7 @@ struct world {
     struct cut_stream streams[N_STREAMS];
     uint32_t n_read[N_STREAMS];
     struct applied staged, stored;
-    bool has_violation;
+    bool has_merged_entries, has_violation;
 };
 
 static uint32_t pick(struct world *w, uint32_t n)
@@ -57,13 +59,17 @@ static void make_log(struct world *w, uint32_t stream)
         now_ms += pick(w, 8);
         key_ms[key] = max_i64(key_ms[key], now_ms - (is_ordered ? 0 : pick(w, 30)));
         log[i] = (struct log_entry){
-            key_ms[key], 0, stream != GROUPED_STREAM || i == N_ENTRIES - 1 || pick(w, 4) == 0, key};
+            key_ms[key], 0, stream != GROUPED_STREAM || i == N_ENTRIES - 1 || pick(w, 4) == 0, key,
+            0};
+        if (w->has_merged_entries && stream == MERGED_STREAM && pick(w, 8) == 0)
+            log[i].earliest_ms = log[i].commit_ms - pick(w, 30);
     }
     for (uint32_t i = N_ENTRIES; i-- > 0;) {
         if (!log[i].shows_commit) log[i].commit_ms = log[i + 1].commit_ms;
         log[i].closed_ms = min_i64(earliest_ms, now_ms + 1000);
         if (is_ordered) log[i].closed_ms = log[i].shows_commit ? log[i].commit_ms : 0;
-        earliest_ms = min_i64(earliest_ms, log[i].commit_ms);
+        earliest_ms = min_i64(earliest_ms,
+                              log[i].earliest_ms != 0 ? log[i].earliest_ms : log[i].commit_ms);
     }
 }
 
@@ -112,6 +118,7 @@ static void read_entry(struct world *w, uint32_t stream)
                    &(struct cluster_entry){.id = bytes_of_str(id),
                                            .effects = BYTES_OF("write"),
                                            .commit_ms = e->shows_commit ? e->commit_ms : 0,
+                                           .is_merged = e->earliest_ms != 0,
                                            .closed_ms = s->closed_ms});
 }
 
@@ -123,9 +130,13 @@ static void on_release(void *context, struct cut_stream *s, const struct release
 
     w->has_violation |= w->staged.counts[stream][at]++ > 0;
     for (uint32_t i = 0; i < at; i++)
-        w->has_violation |= log[i].key == log[at].key && w->staged.counts[stream][i] == 0;
-    /* A change of the catalog follows all earlier writes. */
-    for (uint32_t other = 1; stream == 0 && other < N_STREAMS; other++)
+        w->has_violation |= (log[i].key == log[at].key || log[i].earliest_ms != 0 ||
+                             log[at].earliest_ms != 0) &&
+                            w->staged.counts[stream][i] == 0;
+    /* A change of the catalog follows all earlier writes. A merged entry may wait for a later write,
+     * which the keys of a DROP or an ADOPT never do. */
+    for (uint32_t other = w->has_merged_entries ? MERGED_STREAM + 1 : 1;
+         stream == 0 && other < N_STREAMS; other++)
         for (uint32_t i = 0; i < N_ENTRIES; i++)
             w->has_violation |= w->logs[other][i].commit_ms <= log[at].commit_ms &&
                                 w->staged.counts[other][i] == 0;
@@ -136,7 +147,9 @@ static void store_cut(struct world *w, int64_t time_ms)
     for (uint32_t s = 0; s < N_STREAMS; s++) {
         const struct cut_position p = cut_stream_position(&w->streams[s]);
         for (uint32_t i = 0; i < N_ENTRIES; i++)
-            w->has_violation |= w->staged.counts[s][i] != (w->logs[s][i].commit_ms < time_ms);
+            w->has_violation |= w->staged.counts[s][i] != (w->logs[s][i].commit_ms < time_ms) ||
+                                (w->logs[s][i].earliest_ms != 0 &&
+                                 w->staged.counts[s][i] != (w->logs[s][i].earliest_ms < time_ms));
         memset(&w->staged.positions[s], 0, sizeof w->staged.positions[s]);
         memcpy(w->staged.positions[s].id, p.id.at, p.id.len);
         if (p.ahead_id.len > 0)
@@ -155,9 +168,10 @@ static bool is_everything_stored(const struct world *w)
 }
 
 /* Returns whether the run has kept all rules. */
-static bool run_world(uint64_t seed, bool has_bug)
+static bool run_world(uint64_t seed, bool has_merged_entries, bool has_bug)
 {
-    struct world w = {.prng = prng_seed(seed), .mem = mem_for_test()};
+    struct world w = {
+        .prng = prng_seed(seed), .mem = mem_for_test(), .has_merged_entries = has_merged_entries};
 
     w.queue = (struct cut_queue){
         .mem = &w.mem, .batch_bytes = 100 + pick(&w, 3000), .bug_forgets_ahead = has_bug};
@@ -184,7 +198,8 @@ static void test_batches_are_cuts_across_restarts(void **state)
 {
     (void)state;
     for (uint64_t seed = 1; seed <= unit_seeds(1000); seed++)
-        if (!run_world(seed, false)) fail_msg("seed %llu", (unsigned long long)seed);
+        if (!run_world(seed, false, false) || !run_world(seed, true, false))
+            fail_msg("seed %llu", (unsigned long long)seed);
 }
 
 static void test_forgetting_the_entries_ahead_is_caught(void **state)
@@ -192,7 +207,7 @@ static void test_forgetting_the_entries_ahead_is_caught(void **state)
     uint64_t seed = 1;
 
     (void)state;
-    while (seed <= 50 && run_world(seed, true))
+    while (seed <= 50 && run_world(seed, false, true))
         seed++;
     assert_true(seed <= 50);
 }

@@ -549,7 +549,8 @@ static bool resume_streams(struct cluster_recorder *r)
 static enum cluster_feed_state open_feed(struct cluster_recorder *r)
 {
     const struct cluster_feed_sink sink = {r, on_add, on_entry, on_gap, on_remove, on_problem};
-    const struct cluster_feed_options options = {r->options->target, r->options->keyspaces, NULL};
+    const struct cluster_feed_options options = {.target = r->options->target,
+                                                 .keyspaces = r->options->keyspaces};
     const struct retry retry = retry_begin(ELECTION_TIMEOUT_MS, ELECTION_PAUSE_MS);
 
     while (cluster_feed_open(&r->feed, &options, &sink) != CLUSTER_FEED_RUNNING &&

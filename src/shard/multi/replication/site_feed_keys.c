@@ -669,6 +669,7 @@ static void report_strings_at(struct site_feed_builder *b, struct key_position p
 
 void site_feed_report_request_id(struct site_feed_builder *b, struct bytes key, struct bytes value)
 {
+    if (b->filter.includes_key != NULL) return;
     site_feed_close_key(b);
     const struct effect e = system_item_put(key, value, false);
     effect_encode(b->changes, &e);

@@ -21,6 +21,7 @@ struct received_entry {
     const struct feed_reply_entry *entry;
     struct term term;
     struct log_index index;
+    uint64_t previous_hash; /* Of the reader's map before the entry. */
     uint32_t n_changes;
     bool begins_snapshot, ends_snapshot;
 };
@@ -75,18 +76,25 @@ static void check_snapshot_chunk(const struct received_entry *r)
 static void check_follows_cursor(const struct received_entry *r, const struct feed_log_entry *e)
 {
     const struct feed_log_entry *cursor = r->position->entry;
+    const bool has_prefixes = r->world->plan->feed_prefixes != NULL;
     uint64_t *marks = r->world->report.marks;
 
     require_or_fail(r, cursor == NULL || e->index.v > cursor->index.v, "FD2",
                     "the id does not increase");
     require_or_fail(r, cursor == NULL || feed_log_descends_from(e, cursor), "FD2",
                     "the entry belongs to another history than the cursor");
-    for (const struct feed_log_entry *skipped = e->previous; skipped != cursor && skipped != NULL;
+    for (struct feed_log_entry *skipped = e->previous; skipped != cursor && skipped != NULL;
          skipped = skipped->previous)
-        require_or_fail(r, !skipped->has_changes, "FD2", "an entry with changes was skipped");
+        require_or_fail(r,
+                        has_prefixes ? r->entry->is_merged ||
+                                           feed_log_state_hash(skipped) == r->previous_hash
+                                     : !skipped->has_changes,
+                        "FD2", "an entry with changes was skipped");
+    marks[MARK_feed_merges] += r->entry->is_merged;
+    if (has_prefixes && r->entry->is_merged) return;
     require_or_fail(r, r->n_changes == 0 || e->has_changes || e->has_stream_head, "FD2",
                     "the entry has changes, but the log entry changes no data");
-    require_or_fail(r, r->n_changes > 0 || !e->has_changes, "FD2",
+    require_or_fail(r, r->n_changes > 0 || !e->has_changes || has_prefixes, "FD2",
                     "the changes of the log entry are missing");
     require_or_fail(r, r->n_changes == 0 || (r->entry->txn.len > 0) == e->commits_transaction,
                     "FD5", "the field txn does not match the log entry");
@@ -132,7 +140,8 @@ static struct feed_log_entry *check_log_entry(const struct received_entry *r)
 void feed_check_entry(struct world *w, struct group_id group, struct feed_position *p,
                       const struct feed_reply_entry *e)
 {
-    struct received_entry r = {.world = w, .group = group, .position = p, .entry = e};
+    struct received_entry r = {
+        .world = w, .group = group, .position = p, .entry = e, .previous_hash = p->map.hash};
 
     feed_reply_split_id(e->id, &r.term.v, &r.index.v);
     apply_changes(&r);
@@ -153,6 +162,7 @@ bool feed_check_is_caught_up(struct world *w, struct group_id group, const struc
     struct feed_map stored = feed_map_new(&w->mem);
 
     if (leader < 0 || p->kind != FEED_IN_LOG) return false;
+    stored.prefixes = w->plan->feed_prefixes;
     feed_map_load_store(&stored, shard_store(machine_find_replica(&w->machines[leader], group)));
     const bool is_equal = stored.hash == p->map.hash;
     if (why != NULL) feed_map_describe_difference(&p->map, &stored, why);

@@ -14,7 +14,10 @@
  *    FD6  GONE, LOST, FUTURE and NOKEYSPACE each need a cause, and any other error is
  *         temporary (feed_error_check.h).
  *    FD7  In the quiet period, the reader catches up, and its map then equals the leader's
- *         store. */
+ *         store.
+ *
+ * For a reader with prefixes, the shard's state is that of the keys with those prefixes. FD2 then
+ * requires that the skipped log entries leave that state as it was, unless the entry is merged. */
 #pragma once
 
 #include "sim/checkers/feed/feed_log.h"

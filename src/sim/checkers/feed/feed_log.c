@@ -108,6 +108,7 @@ void feed_log_record(struct world *w, struct feed_log **log, const struct raft *
         *log = mem_alloc_zeroed(&w->mem, sizeof **log);
         (*log)->entries = hmap_new(&w->mem);
         (*log)->map = feed_map_new(&w->mem);
+        (*log)->map.prefixes = w->plan->feed_prefixes;
     }
     while (at.v > 0 && at.v >= info->base.v && find_replica_entry(*log, raft, at) == NULL)
         at.v--;

@@ -612,9 +612,17 @@ static void load_tree(const struct feed_map *map, struct feed_key *k, struct sto
     collection_close(&s.collection);
 }
 
+static bool has_selected_prefix(const struct feed_map *map, struct bytes name)
+{
+    for (const char *const *p = map->prefixes; p != NULL && *p != NULL; p++)
+        if (bytes_start_with(name, *p)) return true;
+    return map->prefixes == NULL;
+}
+
 void feed_map_load_item(struct feed_map *map, struct store *store, struct bytes name,
                         const struct item *item)
 {
+    if (!has_selected_prefix(map, name)) return;
     struct feed_key *k = key_new(map->keys.mem, name,
                                  item_is_string(item->type) ? ITEM_STRING : item->type);
 

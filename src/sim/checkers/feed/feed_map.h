@@ -30,6 +30,8 @@ struct feed_map {
     struct hmap keys;     /* Maps hash64() of a name to its struct feed_key. */
     uint64_t hash;        /* Equal maps have equal hashes. */
     bool loads_tree_keys; /* A JSON document is loaded as tree elements, as the full form has it. */
+    /* If not NULL, only the keys with these prefixes are loaded. The array ends with NULL. */
+    const char *const *prefixes;
 };
 
 struct feed_map feed_map_new(struct mem *mem);

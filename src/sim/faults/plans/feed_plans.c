@@ -39,6 +39,21 @@ static const struct plan plans[] = {
         .policies = {"MODE raft"},
     },
     {
+        .name = "feed-prefix",
+        .about = "the change feed of some prefixes, while collections are renamed in and out",
+        .machines = 3, .shards = 1, .faults_ms = 12000, .feed_reader = true,
+        .feed_prefixes = (const char *const[]){"own:{a}0", "own:{b}", "own:{c}5", NULL},
+        .initial_level = META_FEATURE_LEVEL_MAX, .traits = PLAN_TTLS, .collection_clients = true,
+        .net_min_us = 100, .net_max_us = 4000, .sync_min_us = 100, .sync_max_us = 3000,
+        .faults = {
+            {FAULT_KILL, 1, 3, 50, 2000, 0, 0}, {FAULT_PARTITION_CLIENTS, 0, 2, 500, 3000, 0, 0},
+            {FAULT_FAILOVER, 1, 4, 0, 0, 0, 0}, {FAULT_DISCONNECT, 0, 3, 0, 0, 0, 0},
+        },
+        .marks = {MARK_feed_changes, MARK_feed_snapshots, MARK_feed_merges},
+        .n_marks = 3,
+        .policies = {"MODE raft", "MODE raft SHARDS 2"},
+    },
+    {
         .name = "retention",
         .about = "a registered backup lags while servers restart and its shard moves",
         .machines = 4, .shards = 1, .faults_ms = 20000, .workload = &workload_retention,

@@ -19,7 +19,7 @@ enum {
     /* Number of readers per keyspace in a plan that tests the change feed. Other plans have one. */
     DEDICATED_READERS = 3,
     PRNG_FEED = PRNG_CLIENTS + 2000,
-    NAME_BYTES = META_NAME_MAX + 48,
+    NAME_BYTES = META_NAME_MAX + 128,
     SHOWN_BYTES = 300,
     DISCOVER_MS = 300,
 };
@@ -312,7 +312,10 @@ static void send_request(struct sim_feed_reader *r)
     char line[NAME_BYTES + 128], block[24] = "";
 
     if (r->must_list_streams) {
-        snprintf(line, sizeof line, "KEYSPACE FEED %s\r\n", r->keyspace);
+        int len = snprintf(line, sizeof line, "KEYSPACE FEED %s", r->keyspace);
+        for (const char *const *p = w->plan->feed_prefixes; p != NULL && *p != NULL; p++)
+            len += snprintf(line + len, sizeof line - (size_t)len, " PREFIX %s", *p);
+        snprintf(line + len, sizeof line - (size_t)len, "\r\n");
     } else {
         struct followed_stream *s = next_stream(r);
         if (s == NULL) return;

@@ -40,6 +40,7 @@ static void set_entry_field(struct feed_reply_entry *e, struct bytes name, struc
     if (bytes_equal(name, BYTES_OF("streams"))) e->streams = value;
     if (bytes_equal(name, BYTES_OF("adopted"))) e->adopted = value;
     if (bytes_equal(name, BYTES_OF("current"))) e->is_current = true;
+    if (bytes_equal(name, BYTES_OF("merged"))) e->is_merged = true;
 }
 
 bool feed_reply_next_entry(struct feed_reply *r, struct feed_reply_entry *out)

@@ -15,7 +15,7 @@ struct feed_reply_entry {
     struct bytes time, txn, shards, prepared, prepared_index, snapshot, next;
     struct bytes commit, closed;             /* Only in the full form. */
     struct bytes promised, streams, adopted; /* The full form of a shard or of the catalog. */
-    bool is_current;
+    bool is_current, is_merged;
 };
 
 struct feed_reply {

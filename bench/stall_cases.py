@@ -415,7 +415,8 @@ CONSTANT = """
     incr decr incrby decrby incrbyfloat hsetnx hget hlen hexists hstrlen hincrby hincrbyfloat
     sismember smove zincrby zcard zscore llen lmove rpoplpush blmove brpoplpush xlen xsetid
     xgroup|create xgroup|createconsumer geodist type ttl pttl expiretime pexpiretime txsize swapdb
-    lock|acquire lock|renew lock|release lock|info fence quit reset select hello auth readonly
+    lock|acquire lock|renew lock|release lock|attach lock|info fence
+    quit reset select hello auth readonly
     readwrite client|id client|getname client|setname client|setinfo client|info client|reply
     client|no-evict client|no-touch client|caching client|getredir client|import client|request
     command|count config|resetstat module|list object|encoding object|freq object|idletime

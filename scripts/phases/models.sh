@@ -24,6 +24,7 @@ phase_model() {
     expect "each rule of transactions and locks is needed" /usr/bin/python3 $model/cases.py
     expect "random transactions pass" /usr/bin/python3 $model/search.py "${model_search[@]}"
     expect "a cut has all or none of a transaction" /usr/bin/python3 $model/times.py
+    expect "an attached key ends with its lock" /usr/bin/python3 $model/attach.py
     model=tests/model/reshard
     expect "each rule of resharding is needed" /usr/bin/python3 $model/cases.py
     expect "all short reshardings pass" /usr/bin/python3 $model/exhaustive.py

@@ -191,7 +191,7 @@ bool exec_order_compute(struct server *s, const struct client_ctx *c, struct exe
     assign_exec_roles(s, c, o);
     const bool atomic = assign_exec_steps(o);
     for (uint32_t i = 0; i < o->n; i++)
-        has_fence |= o->commands[i].command->id == COMMAND_FENCE;
+        has_fence |= command_guards_exec(o->commands[i].command);
     for (uint32_t i = 0; i < o->n; i++) {
         struct exec_command *e = &o->commands[i];
         if (e->command->id == COMMAND_FENCE) e->step = o->guarded_step;

@@ -310,7 +310,7 @@ static void authorize_step(struct server *s, struct client *c)
                      "accumulated and the EXEC call. This command is no longer allowed for "
                      "the following reason: %.*s",
                      (int)why.len, (const char *)why.at);
-        if (e->command->id == COMMAND_FENCE) fail_step(s, x, buf_bytes(&error));
+        if (command_guards_exec(e->command)) fail_step(s, x, buf_bytes(&error));
         store_command_reply(x, e, buf_bytes(&error));
         e->command = command_by_id(COMMAND_PING);
         /* A PING command, in the encoding of forward_put_command(). */

@@ -258,6 +258,12 @@ static inline uint32_t command_next_key(const struct command *c, uint32_t after,
     return at <= last && at < n_args ? (uint32_t)at : 0;
 }
 
+/* Returns whether an error of the command undoes the whole transaction. */
+static inline bool command_guards_exec(const struct command *c)
+{
+    return c->id == COMMAND_FENCE || c->id == COMMAND_LOCK_ATTACH;
+}
+
 /* Replies to COMMAND and to COMMAND COUNT, LIST, INFO, DOCS, GETKEYS and GETKEYSANDFLAGS. The
  * replies depend only on the command table. */
 void command_table_reply(struct reply *r, const struct command *which, const struct bytes *args,

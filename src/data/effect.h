@@ -173,6 +173,9 @@ struct effect {
      * only the concurrent versions that their context argument names. effect_encode() does not
      * write this field to the log. */
     bool has_context;
+    /* For the PUT of a whole string, and for DELETE: the command changes the old value, as APPEND
+     * does, instead of replacing it. effect_encode() does not write this field to the log. */
+    bool is_edit;
     /* If `has_context` is set: the context argument of VSET or VDEL, which identifies the
      * concurrent versions that the effect replaces. */
     struct bytes context;

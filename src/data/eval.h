@@ -70,6 +70,12 @@ struct buf eval_new_value_buffer(const struct command_call *call, struct bytes k
 void eval_set_string_owned(const struct command_call *call, struct bytes key,
                            const struct item *old, struct buf *bytes, size_t at,
                            int64_t expires_at_ms);
+/* These two functions work like eval_set_string() and eval_set_string_owned() for a changed form of
+ * the string `old`. The key keeps its TTL, and stays attached to its lock. */
+void eval_edit_string(const struct command_call *call, struct bytes key, const struct item *old,
+                      struct bytes value);
+void eval_edit_string_owned(const struct command_call *call, struct bytes key,
+                            const struct item *old, struct buf *bytes, size_t at);
 /* Emits the effect that deletes a key, whose current type is `type`. */
 void eval_delete_key(const struct command_call *call, struct bytes key, enum item_type type);
 /* Emits the effect that sets a key's expiry time, or removes its TTL if the time is 0. */
@@ -202,6 +208,8 @@ static inline struct buf eval_scratch_buf(const struct command_call *call)
 /* The following functions implement command_next_key() for commands whose key positions vary. This
  * one is for MSETEX. */
 uint32_t next_key_of_msetex(uint32_t after, const struct bytes *args, uint32_t n_args);
+/* This one is for LOCK ATTACH. */
+uint32_t next_key_of_lock_attach(uint32_t after, const struct bytes *args, uint32_t n_args);
 /* These three functions implement command_next_key() for SORT, GEORADIUS and
  * GEORADIUSBYMEMBER. They return the argument index of the source key, and then that of
  * the STORE key. */

@@ -115,6 +115,8 @@ enum system_kind {
     SYSTEM_REREAD = 13,
     /* A part of a record of `sennit mirror` (src/shard/mirror/mirror_record.h). */
     SYSTEM_MIRROR_RECORD = 14,
+    /* The lock with which a key ends (src/shard/txn/attachment.h). Since feature level 6. */
+    SYSTEM_ATTACHMENT = 15,
 };
 enum { SYSTEM_KEY_MAX = 256, SYSTEM_META_MAX = 32, SYSTEM_VALUE_MAX = 8 * 1024 };
 /* Returns the position in the shard's iteration order of the system item (internal

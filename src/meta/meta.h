@@ -64,6 +64,7 @@ enum {
     /* Feature level for stored lock records that include how much of the lock's TTL is
      * already used. */
     META_FEATURE_LOCK_REMAINDER = 4,
+    META_FEATURE_LOCK_ATTACH = 6, /* LOCK ATTACH. */
     /* Feature level for relaying messages through a third server when the direct link
      * between two servers is broken. */
     META_FEATURE_RELAY = 4,

@@ -281,6 +281,8 @@ const char *reshard_failure_text(enum reshard_failure failure)
         [RESHARD_FAILURE_LOCK_HELD] = "a client acquired a lock and the new mode has no locks",
         [RESHARD_FAILURE_OVER_LIMIT] =
             "the new shards exceeded their size limit (raise MAXMEMORY or the setting memory)",
+        [RESHARD_FAILURE_ATTACHED_KEY] =
+            "an attached key needs the prefix and hash tag of its lock",
     };
 
     return texts[failure];

@@ -122,6 +122,8 @@ void reshard_record_put(struct buf *effects, const struct meta *m,
         former.policy = record->source_policy;
         encode_keyspace_blob(&v, &former);
     }
+    if (r->failure == RESHARD_FAILURE_ATTACHED_KEY)
+        buf_put_blob(&v, failed_key_for(&r->failed_key, VIEWER_CLUSTER));
     if (r->is_logical) encode_logical_fields(&v, r);
     record_put_encoded(effects, BYTES_OF("r"), &v, m->reshard.id == 0 && m->reshard.round == 0);
 }
@@ -282,6 +284,11 @@ static bool decode_reshard_fields(struct meta *m, struct cursor *in, struct resh
     if (are_sources_staged(r)) {
         if (!decode_keyspace_blob(in, &former)) return false;
         out->source_policy = former.policy;
+    }
+    if (r->failure == RESHARD_FAILURE_ATTACHED_KEY) {
+        struct bytes key;
+        if (!get_blob(in, &key)) return false;
+        r->failed_key = failed_key_of(key);
     }
     if (cursor_remaining(in) > 0) return decode_logical_fields(m, in, r);
     return !reshard_is_logical(&former.policy, &out->planned.policy);

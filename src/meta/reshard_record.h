@@ -84,13 +84,16 @@ enum reshard_failure {
     RESHARD_FAILURE_LOCK_HELD,       /* A lock is held, and the destinations' mode has no locks. */
     /* In any resharding: the destinations exceed their size limit, which cancels it. */
     RESHARD_FAILURE_OVER_LIMIT,
+    /* An attached key and its lock would get different shards. Since feature level 6. */
+    RESHARD_FAILURE_ATTACHED_KEY,
     RESHARD_FAILURE_END,
 };
 
 /* Returns whether a key or lock has caused the failure, so that a new attempt would fail too. */
 static inline bool reshard_failure_is_permanent(enum reshard_failure failure)
 {
-    return failure >= RESHARD_FAILURE_UNSUITABLE_DATA && failure <= RESHARD_FAILURE_LOCK_HELD;
+    return (failure >= RESHARD_FAILURE_UNSUITABLE_DATA && failure <= RESHARD_FAILURE_LOCK_HELD) ||
+           failure == RESHARD_FAILURE_ATTACHED_KEY;
 }
 
 /* The start of the key or lock name that has caused a permanent failure, for messages. */

@@ -294,9 +294,9 @@ static bool check_users_limits(const struct users_change *c)
     return false;
 }
 
-static bool names_category(struct bytes record, enum acl_category category)
+static bool has_rule_for(struct bytes record, const char *command_or_category)
 {
-    const struct bytes name = bytes_of_str(category_name(category));
+    const struct bytes name = bytes_of_str(command_or_category);
 
     for (size_t at = 1; at + name.len <= record.len; at++)
         if ((record.at[at - 1] == '+' || record.at[at - 1] == '-') &&
@@ -305,13 +305,21 @@ static bool names_category(struct bytes record, enum acl_category category)
     return false;
 }
 
-/* Refuses a category that an older server does not know. That server would exit. */
+static bool adds_rule_for(const struct users_change *c, const char *name)
+{
+    return has_rule_for(buf_bytes(&c->new_record), name) && !has_rule_for(c->record, name);
+}
+
+/* Refuses a name that an older server does not know. That server would exit. */
 static bool check_users_feature_level(const struct meta *m, struct users_change *c)
 {
     for (enum acl_category i = 0; m->has_cluster && i < CATEGORY_END; i++)
         if (m->cluster.feature_level < category_feature_level(i) &&
-            names_category(buf_bytes(&c->new_record), i) && !names_category(c->record, i))
+            adds_rule_for(c, category_name(i)))
             return fail_users_change(c, error_by_code(ERROR_NEWER_COMMAND)->text);
+    if (m->has_cluster && m->cluster.feature_level < META_FEATURE_LOCK_ATTACH &&
+        adds_rule_for(c, "lock|attach"))
+        return fail_users_change(c, error_by_code(ERROR_NEWER_COMMAND)->text);
     return true;
 }
 

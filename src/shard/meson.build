@@ -141,6 +141,7 @@ core_sources += files(
     'reshard/logical/suitability.c',
     'reshard/tail.c',
     'replica/backup_hold.c',
+    'txn/attachment.c',
     'txn/claims.c',
     'txn/dedup.c',
     'txn/lock.c',

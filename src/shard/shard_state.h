@@ -19,8 +19,8 @@
  *     S4  Every queued message waits for a mark above `wal.durable_mark`. For each mark there
  *         is at most one message per peer, term and kind. Rejections count as a separate kind.
  *     S5  Every closed prefix, whether staged or committed, is in `maybe_closed`.
- *     S6  A ready leader has a lease for exactly the locks in its store, including staged
- *         changes. */
+ *     S6  A ready leader has a lease for exactly the locks in its store, and an index of exactly
+ *         the attachments, including staged changes. */
 #pragma once
 
 #include "base/heap.h"
@@ -165,6 +165,7 @@ struct shard_locks {
     struct buf wakeups;
     struct shard_lock_wait last_wait;
     struct lock_handoff handoff;
+    struct attachments *attachments; /* See txn/attachment.h. NULL until a key is attached. */
 };
 
 /* The state of a backup that spans several shards (replica/backup_hold.h). */

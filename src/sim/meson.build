@@ -136,6 +136,7 @@ sim_sources = files(
     'workloads/admin/secret_rotation.c',
     'workloads/admin/tunnels.c',
     'workloads/leaderless/ttl_extension.c',
+    'workloads/commands/attached_keys.c',
     'workloads/commands/locks.c',
     'workloads/leaderless/leaderless_mirror.c',
     'workloads/leaderless/multi_backlog.c',

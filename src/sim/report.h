@@ -193,6 +193,7 @@ enum { REPORT_FD = 3, REPORT_TEXT_MAX = 6000 };
     MARK(writes_denied, "denied writes checked")                                                   \
     MARK(locks_granted, "locks granted")                                                           \
     MARK(tokens_rejected, "fencing tokens rejected")                                               \
+    MARK(attached_keys_ended, "attached keys that ended with their locks")                         \
     MARK(cache_invalidations, "cached keys invalidated")                                           \
     MARK(reply_memory_waits, "checks that found a client waiting for reply memory")                \
     MARK(replies_deferred, "checks after a leader had deferred a request")                         \

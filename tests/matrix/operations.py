@@ -350,6 +350,27 @@ def lock(testbed, keyspace):
     assert testbed.ask("GET", key) == b"%d" % new
 
 
+@operation(why_not={mode: "locks require MODE raft" for mode in MODES[1:]})
+def attach(testbed, keyspace):
+    """A key ends with a released lock, and with an expired one. An overwritten key stays."""
+    name = f"{keyspace.name}:{{attached}}lock"
+    ends, stays = (f"{keyspace.name}:{{attached}}public-{word}" for word in ("ends", "stays"))
+    for ttl_ms in 86400000, 3000:
+        token = testbed.execute("LOCK", "ACQUIRE", name, ttl_ms, "OWNER", "operator")
+        with testbed.conn() as c:
+            reply = c.transaction(("HSET", ends, "f", token), ("SET", stays, 0),
+                                  ("LOCK", "ATTACH", name, token, ends, stays),
+                                  ("SET", stays, token))
+        if reply != [1, "OK", 2, "OK"]:
+            assert reply.code != "ERR", reply
+            testbed.execute("SET", stays, token)
+        if ttl_ms > 3000:
+            testbed.catch_up_observers()
+            testbed.execute("LOCK", "RELEASE", name, token)
+        eventually(lambda: retry_unless(testbed.ask("LOCK", "INFO", name) is None, "still held"))
+        assert testbed.ask("EXISTS", ends) == 0 and testbed.ask("GET", stays) == b"%d" % token
+
+
 @operation()
 def request_id(testbed, keyspace):
     """Every member gets the same request, which is executed once."""

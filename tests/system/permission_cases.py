@@ -39,6 +39,7 @@ WITH_KEYS = {
     "K IDS 1 1": "xdelex",
     "K g IDS 1 1": "xackdel",
     "K 0": "move",
+    "K 1 K K": "lock|attach",
     "K K 1": "smove",
     "K K 0 1": "zrangestore",
     "2 K K": "sintercard zunion zinter zdiff zintercard",

@@ -48,6 +48,7 @@ multi ; incr a@ ; lpush b@ 1 ; sadd c@ 1 ; del a@ ; hset a@ f 1 ; exec
 evalsha SHA 1 a@ ; fcall push 1 b@
 set a@ 1 ; vset a@ CONTEXT:a@ 2 ; vdel a@ CONTEXT:a@
 lock acquire a@ 900000 ; lock renew a@ TOKEN 900000 ; lock release a@ TOKEN
+set a@ 1 ; lock acquire a@ 900000 ; lock attach a@ TOKEN a@ ; lock release a@ TOKEN
 {SETS} ; flushdb ; {LIST} ; keyspace flush NAME ; {HASH} ; flushall ; {ZSETS}
 """.strip().splitlines()
 

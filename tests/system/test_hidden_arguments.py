@@ -25,7 +25,7 @@ OWN_SHOWN = set("""
     backup|unregister""".split())
 OWN_HIDDEN = set("""
     acl|restore client|request fence lock|acquire lock|release lock|renew mirror|advance
-    mirror|apply mirror|store mirror|write
+    lock|attach mirror|apply mirror|store mirror|write
     session|resume txdump txfilter txresult vdel vset backup|report""".split())
 OWN_WITH_ONLY_KEYS = set("""
     acl|dump backup|done backup|end backup|fix backup|next keyspace|list lock|info mirror|position

@@ -122,6 +122,7 @@ def test_a_write_pause_postpones_the_commands_that_redis_postpones(make_cluster)
     own += [[rows[f"keyspace|{name}"]] for name in ("flush", "drop", "list", "info")]
     assert {"|".join(call[0][:2]).removesuffix("|K") for call in postponed_here(own)} == set(
         "vset vdel delifeq lock|acquire lock|release lock|renew keyspace|flush keyspace|drop "
+        "lock|attach "
         "mirror|advance mirror|apply mirror|write mirror|store mirror|fence mirror|swapdb "
         "mirror|reset".split())
 

@@ -50,6 +50,8 @@ def test_a_rolling_upgrade_under_load_keeps_all_data(make_cluster):
     extend_ttls(7200)
     rewrite_document()
     assert cluster[0].ask("KEYSPACE", "CREATE", "w", "MODE", "multi", "DOCUMENTS", "whole") != "OK"
+    for command in ("LOCK ATTACH a 1 a", "ACL SETUSER u +lock|attach"):
+        assert "until all servers run a version" in cluster[0].ask(*command.split())
     edit_long_string()
     replace_under_load(collections, cluster[0], old, converts_store=False)
     for server in cluster:

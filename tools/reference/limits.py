@@ -110,6 +110,9 @@ TRANSACTIONS = "## Transactions, sessions and locks\n\n" + limits(
      size("shard/txn/dedup.c", "DEDUP_REPLY_BYTES_MAX")),
     ("Locks in one shard", count("shard/txn/lock.c", "LOCKS_MAX")),
     ("Length of the name or owner of a lock", size("shard/txn/lock.c", "NAME_MAX_BYTES")),
+    ("Keys attached to one lock", count("shard/txn/attachment.h", "LOCK_KEYS_MAX")),
+    ("Attached keys in one shard", count("shard/txn/attachment.h", "ATTACHMENTS_MAX")),
+    ("Length of the name of an attached key", size("shard/txn/attachment.h", "ATTACHED_KEY_MAX")),
     ("TTL of a lock", count("shard/txn/lock.c", "DAY_MS") + " ms"),
 )
 

@@ -161,13 +161,41 @@ static bool encode_delete_batch(struct store *s, struct key_position *from,
     return true;
 }
 
+/* Stages a PUT or DELETE of an attachment. The export omits the keys that have one. */
+static void stage_attachment(struct archive_replay *r, struct store *s, struct effect e)
+{
+    struct item old;
+    const bool exists = store_find_system_item(s, e.key, &old);
+
+    e.flags = EFFECT_SYSTEM | (exists ? 0 : EFFECT_CREATED);
+    if (exists != (e.kind == EFFECT_PUT)) stage_effect(r, s, &e);
+}
+
+/* Stages, in the store `to`, an effect of `kind` for the attachment of each selected key in `from`. */
+static void stage_attachments(struct archive_replay *r, struct store *from, struct store *to,
+                              const struct key_selection *keys, enum effect_kind kind)
+{
+    struct key_walk w = system_kind_walk(SYSTEM_ATTACHMENT);
+    struct buf selected = buf_new(r->mem);
+    struct bytes key;
+    struct item item;
+
+    while (store_walk(from, &w, &key, &item))
+        if (is_key_selected(keys, (struct bytes){key.at + 1, key.len - 1}))
+            buf_put_blob(&selected, key);
+    for (struct cursor in = cursor_of(buf_bytes(&selected)); get_blob(&in, &key);)
+        stage_attachment(r, to, (struct effect){.kind = kind, .type = ITEM_STRING, .key = key});
+    buf_free(&selected);
+}
+
 static bool delete_keys(struct archive_replay *r, struct store *s, const struct key_selection *keys)
 {
     struct key_position from = {keys->slot_first << POSITION_SLOT_SHIFT};
     struct buf deletes = buf_new(r->mem);
     struct effect e;
-    bool ok = commit_staged_effects(r, s), has_more = true;
 
+    stage_attachments(r, s, s, keys, EFFECT_DELETE);
+    bool ok = commit_staged_effects(r, s), has_more = true;
     while (ok && has_more) {
         deletes.len = 0;
         has_more = encode_delete_batch(s, &from, keys, &deletes);
@@ -223,11 +251,13 @@ static enum error_code check_effect_key(void *ctx, const struct effect *e)
     return entry->has_failed ? ERROR_CLOSED : ERROR_NONE;
 }
 
-/* Skips a lock, a fencing token or a request id. */
-static enum error_code skip_portable_effect(void *ctx, const struct effect *e)
+/* Stores an attachment, and skips a lock, a fencing token or a request id. */
+static enum error_code on_portable_effect(void *ctx, const struct effect *e)
 {
-    struct archive_replay *r = ((struct replay_entry_context *)ctx)->replay;
+    const struct replay_entry_context *entry = ctx;
+    struct archive_replay *r = entry->replay;
 
+    if (e->key.at[0] == SYSTEM_ATTACHMENT) stage_attachment(r, entry->store, *e);
     if (e->kind != EFFECT_PUT || e->key.len < 2) return ERROR_NONE;
     r->has_skipped_locks |= e->key.at[0] == SYSTEM_LOCK;
     r->has_skipped_request_ids |= e->key.at[0] == SYSTEM_DEDUP ||
@@ -266,7 +296,7 @@ bool replay_apply_entry(struct archive_replay *r, uint32_t i, const struct repla
         .prng = &r->prng, .view = &view, .reply = &(struct reply){.out = &no_reply}};
     struct mirror_effects m = {.call = &call,
                                .check_key = check_effect_key,
-                               .emit_portable = skip_portable_effect,
+                               .emit_portable = on_portable_effect,
                                .resolves_conflicts = true};
     const bool is_invalid = mirror_effects_emit(&m, e->effects) != ERROR_NONE;
 
@@ -335,6 +365,10 @@ static bool copy_selected_keys(void *context, struct bytes effects)
 bool replay_move_keys(struct archive_replay *r, uint32_t from, uint32_t to,
                       const struct key_selection *keys)
 {
+    if (to != REPLAY_NO_STORE) {
+        stage_attachments(r, r->stores[from], r->stores[to], keys, EFFECT_PUT);
+        if (!commit_staged_effects(r, r->stores[to])) return false;
+    }
     return (to == REPLAY_NO_STORE ||
             replay_read_effects(r, from, copy_selected_keys, &(struct key_copy){r, to, keys})) &&
            delete_keys(r, r->stores[from], keys);

@@ -14,7 +14,8 @@ static const struct subcommand subcommands[] = {
     {"list", 0, 1, "list [KEYSPACE] [--json]",
      "list each lock with its owner and number of waiters",
      "  A lock expires unless its owner renews it. TTL is the remaining time, measured\n"
-     "  by the leader's clock. TOKEN is the fencing token.\n"
+     "  by the leader's clock. TOKEN is the fencing token. KEYS is the number of keys\n"
+     "  that end with the lock (LOCK ATTACH).\n"
      "\n"
      "example: release a lock early, which is safe only if its owner has stopped\n"
      "  sennit lock list\n"
@@ -31,7 +32,7 @@ static void print_lock_table(const struct resp_value *locks, bool coloured)
 {
     static const struct text_column columns[] = {
         {"LOCK", COLUMN_TEXT},  {"OWNER", COLUMN_TEXT},     {"TOKEN", COLUMN_NUMBER},
-        {"TTL", COLUMN_NUMBER}, {"WAITING", COLUMN_NUMBER},
+        {"TTL", COLUMN_NUMBER}, {"WAITING", COLUMN_NUMBER}, {"KEYS", COLUMN_NUMBER},
     };
     struct text_table table = text_table_new(columns, sizeof columns / sizeof columns[0]);
 
@@ -46,6 +47,9 @@ static void print_lock_table(const struct resp_value *locks, bool coloured)
         text_table_addf(&table, STYLE_PLAIN, "%s",
                         format_human_duration((uint64_t)row_get_integer(row, "left-ms"), ttl));
         text_table_add(&table, has_waiters ? row_get_text(row, "waiting") : BYTES_OF(""),
+                       STYLE_PLAIN);
+        text_table_add(&table,
+                       row_get_integer(row, "keys") > 0 ? row_get_text(row, "keys") : BYTES_OF(""),
                        STYLE_PLAIN);
     }
     text_table_print(&table, stdout, coloured);

@@ -353,12 +353,23 @@ bool elements_check_fields_args(const struct command_call *call, uint32_t at,
     return n == call->n_args - at - 2 || eval_fail(call, ERROR_FIELDS_COUNT);
 }
 
+/* Returns whether the command puts elements back into a list that it empties. LINSERT empties a list
+ * only to renumber it. */
+static bool refills_list(const struct command_call *call)
+{
+    const enum command_id id = call->command->id;
+
+    return id == COMMAND_LINSERT || ((id == COMMAND_LMOVE || id == COMMAND_RPOPLPUSH) &&
+                                     bytes_equal(call->args[1], call->args[2]));
+}
+
 static void delete_emptied_key(struct elements *e)
 {
     elements_emit(e, &(struct effect){.kind = EFFECT_DELETE,
                                       .flags = EFFECT_WAS_COLLECTION,
                                       .key = e->key,
-                                      .emptied = true});
+                                      .emptied = true,
+                                      .is_edit = refills_list(e->call)});
 }
 
 bool elements_remove(struct elements *e, struct bytes name)

@@ -16,6 +16,7 @@ bool effect_is_portable(const struct effect *e)
     switch (e->key.at[0]) {
     case SYSTEM_LOCK: return e->key.len > 1 || lock_reset_decode(e, &first, &last);
     case SYSTEM_FENCING_TOKEN: return e->key.len == 1 && is_put;
+    case SYSTEM_ATTACHMENT:
     case SYSTEM_DEDUP: return e->key.len > 1;
     case SYSTEM_PAXOS_DEDUP: return e->key.len > 1 + sizeof(uint16_t);
     default: return false;
@@ -25,7 +26,7 @@ bool effect_is_portable(const struct effect *e)
 bool portable_effect_key(const struct effect *e, struct bytes *out)
 {
     *out = (struct bytes){e->key.at + 1, e->key.len - 1};
-    return e->key.at[0] == SYSTEM_LOCK && out->len > 0;
+    return (e->key.at[0] == SYSTEM_LOCK || e->key.at[0] == SYSTEM_ATTACHMENT) && out->len > 0;
 }
 
 void lock_reset_encode(struct buf *out, uint16_t first_slot, uint16_t last_slot)

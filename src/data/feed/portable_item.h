@@ -4,6 +4,7 @@
  *
  *      key                             effects        a receiver with other shards applies it to
  *      SYSTEM_LOCK, name               PUT, DELETE    the shard of the key `name`
+ *      SYSTEM_ATTACHMENT, key          PUT, DELETE    the shard of that key
  *      SYSTEM_FENCING_TOKEN            PUT            every shard that overlaps the source shard
  *      SYSTEM_DEDUP, id                PUT, DELETE    every shard that overlaps the source shard
  *      SYSTEM_PAXOS_DEDUP, slot, id    PUT, DELETE    the shard of that hash slot
@@ -13,8 +14,8 @@
  * reply may belong to another keyspace. A receiver replies to a retry of that request with DONE.
  *
  * A flush keeps system items. A snapshot therefore has a "lock reset" before its locks, which
- * deletes the receiver's locks in the source shard's hash slots. The reset is a PUT of the key
- * SYSTEM_LOCK without a name, whose value is u16 first slot, u16 last slot. */
+ * deletes the receiver's locks and attachments in the source shard's hash slots. The reset is a PUT
+ * of the key SYSTEM_LOCK without a name, whose value is u16 first slot, u16 last slot. */
 #pragma once
 
 #include "data/item.h"

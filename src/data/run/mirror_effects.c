@@ -233,6 +233,7 @@ static enum error_code emit_key_effect(struct effect_validator *k, struct effect
         if (e.type != ITEM_STRING) return ERROR_EFFECTS_INVALID;
         if (is_collection) eval_delete_key(k->m->call, e.key, item.type);
         e.flags = found && !is_collection ? 0 : EFFECT_CREATED;
+        e.is_edit = true; /* The source detaches an overwritten key with another effect. */
         break;
     case EFFECT_DELETE:
         if (!found) return ERROR_NONE;

@@ -119,7 +119,9 @@ static void split_into_chunks(struct string_edit *e)
     struct buf value = eval_scratch_buf(call);
 
     string_read_zero_padded(call, &e->old, 0, e->stored_len > 0 ? e->stored_len : 1, &value);
-    eval_delete_key(call, call->args[1], ITEM_STRING);
+    call->view->emit(
+        call->view->ctx,
+        &(struct effect){.kind = EFFECT_DELETE, .key = call->args[1], .is_edit = true});
     e->stored_len = 0;
     if (IS_MUTANT(call->view->mutant, chunks_half_cut) && value.len > CHUNK_BYTES)
         value.len -= value.len % CHUNK_BYTES;
@@ -214,8 +216,7 @@ void string_edit_end(struct string_edit *e)
     if (e->in_patches)
         emit_patches(e);
     else if (!e->in_chunks)
-        eval_set_string_owned(e->call, e->call->args[1], &e->old, &e->value_buf, e->value_at,
-                              e->old.expires_at_ms);
+        eval_edit_string_owned(e->call, e->call->args[1], &e->old, &e->value_buf, e->value_at);
     else if (e->stored_len < e->len)
         string_edit_write(e, e->len - 1, (struct bytes){&zero, 1});
 }

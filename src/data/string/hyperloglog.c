@@ -38,7 +38,7 @@ static void store_hll(const struct command_call *call, const struct hll *h)
 
     hll_encode(h, &value);
     eval_lookup_key(call, call->args[1], &old);
-    eval_set_string(call, call->args[1], &old, buf_bytes(&value), old.expires_at_ms);
+    eval_edit_string(call, call->args[1], &old, buf_bytes(&value));
     buf_free(&value);
 }
 

@@ -653,6 +653,7 @@ void eval_incrbyfloat(const struct command_call *call)
         .key = call->args[1],
         .expires_at_ms = old.expires_at_ms,
         .float_delta = (double)delta,
+        .is_edit = true,
         .value = sum,
     };
     reply_bulk(call->reply, sum);

@@ -113,9 +113,9 @@ struct bytes eval_string_in_memory(const struct item *item)
                                                                : (struct bytes){NULL, 0};
 }
 
-static void emit_string_put(const struct command_call *call, struct bytes key,
-                            const struct item *old, struct bytes value, struct block *block,
-                            int64_t expires_at_ms)
+static inline void emit_string_put(const struct command_call *call, struct bytes key,
+                                   const struct item *old, struct bytes value, struct block *block,
+                                   int64_t expires_at_ms, bool is_edit)
 {
     bool created = old->type == ITEM_NONE;
 
@@ -123,7 +123,12 @@ static void emit_string_put(const struct command_call *call, struct bytes key,
     /* If the key holds another type, such as a hash, delete the key first, so that none
      * of its elements remain. */
     if (!created && old->type != ITEM_STRING) {
-        eval_delete_key(call, key, old->type);
+        call->view->emit(
+            call->view->ctx,
+            &(struct effect){.kind = EFFECT_DELETE,
+                             .flags = item_is_tree_type(old->type) ? EFFECT_WAS_COLLECTION : 0,
+                             .key = key,
+                             .is_edit = is_edit});
         created = true;
     }
     const struct effect e = {
@@ -132,6 +137,7 @@ static void emit_string_put(const struct command_call *call, struct bytes key,
         .type = ITEM_STRING,
         .key = key,
         .expires_at_ms = expires_at_ms,
+        .is_edit = is_edit,
         .value = value,
         .block = block,
     };
@@ -141,7 +147,13 @@ static void emit_string_put(const struct command_call *call, struct bytes key,
 void eval_set_string(const struct command_call *call, struct bytes key, const struct item *old,
                      struct bytes value, int64_t expires_at_ms)
 {
-    emit_string_put(call, key, old, value, NULL, expires_at_ms);
+    emit_string_put(call, key, old, value, NULL, expires_at_ms, false);
+}
+
+void eval_edit_string(const struct command_call *call, struct bytes key, const struct item *old,
+                      struct bytes value)
+{
+    emit_string_put(call, key, old, value, NULL, old->expires_at_ms, true);
 }
 
 struct buf eval_new_value_buffer(const struct command_call *call, struct bytes key, uint64_t len,
@@ -155,19 +167,32 @@ struct buf eval_new_value_buffer(const struct command_call *call, struct bytes k
     return bytes;
 }
 
-void eval_set_string_owned(const struct command_call *call, struct bytes key,
-                           const struct item *old, struct buf *bytes, size_t at,
-                           int64_t expires_at_ms)
+static inline void emit_owned_string_put(const struct command_call *call, struct bytes key,
+                                         const struct item *old, struct buf *bytes, size_t at,
+                                         int64_t expires_at_ms, bool is_edit)
 {
     const struct bytes value = {bytes->at + at, bytes->len - at};
 
     if (value.len < BLOCK_BYTES_MIN) {
-        emit_string_put(call, key, old, value, NULL, expires_at_ms);
+        emit_string_put(call, key, old, value, NULL, expires_at_ms, is_edit);
         buf_free(bytes);
         return;
     }
     temporary_move_to_parent(bytes);
     struct block *block = block_from_buf(bytes);
-    emit_string_put(call, key, old, value, block, expires_at_ms);
+    emit_string_put(call, key, old, value, block, expires_at_ms, is_edit);
     block_unref(block);
+}
+
+void eval_set_string_owned(const struct command_call *call, struct bytes key,
+                           const struct item *old, struct buf *bytes, size_t at,
+                           int64_t expires_at_ms)
+{
+    emit_owned_string_put(call, key, old, bytes, at, expires_at_ms, false);
+}
+
+void eval_edit_string_owned(const struct command_call *call, struct bytes key,
+                            const struct item *old, struct buf *bytes, size_t at)
+{
+    emit_owned_string_put(call, key, old, bytes, at, old->expires_at_ms, true);
 }

@@ -32,7 +32,7 @@ struct attempt {
 static uint32_t find_effect_slot(const struct effect *e)
 {
     if ((e->flags & EFFECT_SYSTEM) == 0) return key_slot(e->key);
-    if (e->key.len > 1 && e->key.at[0] == SYSTEM_LOCK)
+    if (e->key.len > 1 && (e->key.at[0] == SYSTEM_LOCK || e->key.at[0] == SYSTEM_ATTACHMENT))
         return key_slot((struct bytes){e->key.at + 1, e->key.len - 1});
     if (e->key.len > 2 && e->key.at[0] == SYSTEM_PAXOS_DEDUP)
         return ((uint32_t)e->key.at[1] << 8 | e->key.at[2]) % SLOTS;

@@ -17,6 +17,7 @@ static bool is_too_new(uint32_t level, const struct command *command, const stru
                        uint32_t n_args)
 {
     return level < command_group_feature_level(command) ||
+           (level < META_FEATURE_LOCK_ATTACH && command->id == COMMAND_LOCK_ATTACH) ||
            (level < META_FEATURE_REDIS_8 && command_needs_redis_8(command, args, n_args));
 }
 

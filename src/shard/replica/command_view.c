@@ -17,6 +17,7 @@
 #include "shard/replica/replica_budget.h"
 #include "shard/replica/shard_internal.h"
 #include "shard/reshard/hooks.h"
+#include "shard/txn/attachment.h"
 #include "shard/txn/entry_time.h"
 #include "store/readers/verification.h"
 
@@ -323,6 +324,7 @@ void shard_append_and_stage(struct shard *s, const struct effect *e, const struc
     if (UNLIKELY((e->flags & EFFECT_SYSTEM) != 0)) {
         raft_expedite_commit(s->raft);
         seal_on_effect(s, e);
+        if (e->key.at[0] == SYSTEM_ATTACHMENT) attachments_on_effect(s, e);
     }
     if (UNLIKELY(s->notify.on_staged != NULL) && e->type != ITEM_STRING)
         s->notify.on_staged(s->notify.on_staged_ctx, e);

@@ -5,6 +5,7 @@
 #include "shard/replica/repair.h"
 #include "shard/replica/replica_budget.h"
 #include "shard/replica/shard_internal.h"
+#include "shard/txn/attachment.h"
 
 void shard_scrub_start(struct shard *s)
 {
@@ -59,6 +60,7 @@ static void emit_key_delete(struct shard *s, struct bytes key)
                           (store_key_count(s->store) == 0 ? EFFECT_WAS_TOMBSTONE : 0);
 
     shard_emit_effect(s, &(struct effect){.kind = EFFECT_DELETE, .flags = flags, .key = key});
+    attachments_detach(s, key);
 }
 
 /* Replaces a corrupt key with an empty string, so that DEL finds the key and counts it as
@@ -124,10 +126,11 @@ void corruption_truncate_entry(struct shard *s, size_t len)
     }
     s->next_entry.buf.len = len;
     store_discard_staged_from(s->store, s->next_entry.index);
-    if (len == 0) return;
-    for (struct cursor in = entry_effects_cursor(buf_bytes(&s->next_entry.buf), NULL);
-         effect_decode(&in, &e) == EFFECT_OK;)
-        store_stage(s->store, s->next_entry.index, &e);
+    if (len > 0)
+        for (struct cursor in = entry_effects_cursor(buf_bytes(&s->next_entry.buf), NULL);
+             effect_decode(&in, &e) == EFFECT_OK;)
+            store_stage(s->store, s->next_entry.index, &e);
+    attachments_on_rollback(s);
 }
 
 bool corruption_run_or_halt(struct shard *s, void (*run)(const void *arg), const void *arg)
@@ -154,6 +157,7 @@ bool corruption_try(struct shard *s, void (*run)(const void *arg), const void *a
     if (!s->next_entry.is_open && !replica_budget_blocks_requests(s)) {
         store_discard_staged_from(s->store, (struct log_index){raft_last_index(s->raft).v + 1});
         s->next_entry.buf.len = 0;
+        attachments_on_rollback(s);
     }
     return false;
 }

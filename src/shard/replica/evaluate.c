@@ -22,6 +22,7 @@
 #include "shard/replica/repair.h"
 #include "shard/replica/shard_internal.h"
 #include "shard/reshard/hooks.h"
+#include "shard/txn/attachment.h"
 #include "shard/txn/entry_time.h"
 
 enum {
@@ -73,6 +74,7 @@ void evaluation_discard_entry(struct shard *s, struct wall_time now)
     if (!IS_MUTANT(s->config.mutant, script_stays)) {
         store_discard_staged_from(s->store, s->next_entry.index);
         absent_keys_on_rollback(s);
+        attachments_on_rollback(s);
         s->next_entry.buf.len = s->next_entry.in_place.len = 0;
         block_unref(s->next_entry.block);
         s->next_entry.block = NULL;
@@ -709,6 +711,7 @@ enum txn_vote evaluation_vote_on_txn(struct shard *s, const struct shard_request
     buf_put_in_steps(effects, (struct bytes){in.at, cursor_remaining(&in)});
     store_discard_staged_from(s->store, s->next_entry.index);
     absent_keys_on_rollback(s);
+    attachments_on_rollback(s);
     reset_entry(s);
     return TXN_VOTE_YES;
 }

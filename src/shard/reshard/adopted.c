@@ -11,6 +11,7 @@
 #include "meta/reshard.h"
 #include "shard/reshard/hooks.h"
 #include "shard/reshard/seal_exchange.h"
+#include "shard/txn/attachment.h"
 #include "shard/txn/hooks.h"
 #include "shard/txn/lock_move.h"
 #include "store/scan.h"
@@ -93,26 +94,28 @@ static struct key_position delete_moved_keys(struct shard *s, struct key_positio
     return has_more ? from : system_kind_start(SYSTEM_LOCK);
 }
 
-/* Adds the deletion of some locks to the current entry. Returns where to continue. */
+/* Adds the deletion of some locks or attachments to the current entry. Returns where to continue. */
 static struct key_position delete_moved_locks(struct shard *s, struct key_position from,
                                               struct bytes prefix)
 {
+    const bool is_at_locks = from.v < system_kind_start(SYSTEM_ATTACHMENT).v;
+    struct key_walk w = system_kind_walk(is_at_locks ? SYSTEM_LOCK : SYSTEM_ATTACHMENT);
     uint8_t copy[SYSTEM_KEY_MAX];
-    struct key_walk w = {.at = from, .steps = WALK_UNLIMITED};
     struct bytes key;
     struct item item;
 
-    for (uint32_t steps = 0; store_walk(s->store, &w, &key, &item) && key.at[0] == SYSTEM_LOCK;
-         steps++) {
+    w.at = from;
+    for (uint32_t steps = 0; store_walk(s->store, &w, &key, &item); steps++) {
         if (w.at.v != from.v && steps >= SCAN_STEPS) return w.at;
         from = w.at;
         const struct bytes name = {memcpy(copy, key.at + 1, key.len - 1), key.len - 1};
         if (!prefix_covers_key(prefix, name)) continue;
         adopted_mark_entry(s, prefix);
-        lock_remove(s, name);
+        (is_at_locks ? lock_remove : attachments_detach)(s, name);
         w.skip--;
     }
-    return (struct key_position){ADOPTED_PASS_DONE};
+    return is_at_locks && s->locks.attachments != NULL ? system_kind_start(SYSTEM_ATTACHMENT)
+                                                       : (struct key_position){ADOPTED_PASS_DONE};
 }
 
 bool shard_reshard_leads_cleanup(const struct shard *s)

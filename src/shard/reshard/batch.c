@@ -203,15 +203,20 @@ static bool is_valid_logical_system_effect(const struct effect *e)
            e->key.len - id_at <= SHARD_REQUEST_ID_MAX && dedup_value_decode(e->value, &record);
 }
 
+static bool is_lock_item(const struct effect *e)
+{
+    return e->key.at[0] == SYSTEM_LOCK || e->key.at[0] == SYSTEM_ATTACHMENT;
+}
+
 bool batch_allows_system_effect(const struct effect *e)
 {
     const uint8_t kind = e->key.at[0];
 
     if (e->key.len < 2) return false;
     if (e->kind == EFFECT_DELETE)
-        return (kind == SYSTEM_LOCK || kind == SYSTEM_MIRROR_RECORD) && e->flags == EFFECT_SYSTEM;
+        return (is_lock_item(e) || kind == SYSTEM_MIRROR_RECORD) && e->flags == EFFECT_SYSTEM;
     return e->kind == EFFECT_PUT && e->type == ITEM_STRING &&
-           (kind == SYSTEM_DEDUP || kind == SYSTEM_LOCK || kind == SYSTEM_MIRROR ||
+           (kind == SYSTEM_DEDUP || is_lock_item(e) || kind == SYSTEM_MIRROR ||
             kind == SYSTEM_FORMER_LOG || kind == SYSTEM_MIRROR_RECORD);
 }
 
@@ -219,10 +224,8 @@ bool batch_allows_system_effect(const struct effect *e)
  * shard. A malformed request id would only make that request's retry fail. */
 static bool is_valid_system_effect(const struct effect *e)
 {
-    struct lock_record lock;
-
     return batch_allows_system_effect(e) &&
-           (e->kind != EFFECT_PUT || e->key.at[0] != SYSTEM_LOCK || lock_decode(e->value, &lock));
+           (e->kind != EFFECT_PUT || !is_lock_item(e) || lock_item_is_valid(e));
 }
 
 static bool is_valid_effect(const struct stream_record *record, const struct effect *e)

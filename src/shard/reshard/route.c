@@ -50,6 +50,8 @@ struct reshard_stream *source_system_streams(const struct shard *s, const struct
     }
     if (e->key.at[0] == SYSTEM_LOCK && !policy_supports_locks(&s->config.meta->planned.policy))
         return NULL;
+    if (e->key.at[0] == SYSTEM_ATTACHMENT && IS_MUTANT(s->config.mutant, reshard_omits_attachments))
+        return NULL;
     struct reshard_stream *to = source_stream_for_key(
         s, (struct bytes){e->key.at + 1, e->key.len - 1});
     *n = to != NULL;

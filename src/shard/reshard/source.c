@@ -7,6 +7,7 @@
 #include "shard/reshard/hooks.h"
 #include "shard/reshard/logical_ops.h"
 #include "shard/reshard/resume.h"
+#include "shard/txn/attachment.h"
 #include "shard/txn/lock_move.h"
 
 enum {
@@ -63,6 +64,7 @@ static void create_source(struct shard *s)
     const struct meta *m = s->config.meta;
     struct mem *mem = s->config.mem;
     struct reshard_source *src = mem_alloc_zeroed(mem, sizeof *src);
+    struct bytes key;
 
     s->reshard.source = src;
     src->attempt = m->reshard.staging;
@@ -70,6 +72,12 @@ static void create_source(struct shard *s)
     src->copy.record = buf_new(mem);
     src->gaps = hmap_new(mem);
     src->log = log_reader_new(mem, (struct log_index){0});
+    /* From now on, LOCK ATTACH refuses such keys. */
+    if (attachments_find_separated(s, &key)) {
+        src->failure = RESHARD_FAILURE_ATTACHED_KEY;
+        src->failed_key = failed_key_of(key);
+        return;
+    }
     if (resume_is_enabled(s)) return;
     if (m->reshard.is_logical) src->logical = s->logical->new_source(mem);
     /* If sealing has begun, an earlier leader has already sent the data. This leader cannot resume

@@ -8,6 +8,7 @@
 #include "base/mutation.h"
 #include "base/sort.h"
 #include "data/mirror_effects.h"
+#include "shard/txn/attachment.h"
 #include "shard/txn/hooks.h"
 
 /* A request that waits for keys that transactions have locked. The request has a node in each key's
@@ -273,9 +274,13 @@ static bool is_command_blocked(struct shard *s, const struct shard_request *q, u
 {
     const struct command *c = q->commands[i];
     const bool writes = (c->flags & CF_WRITE) != 0;
+    struct lock_grant lock;
     uint32_t at = 0;
 
     if (c->flags & CF_FANOUT) return has_conflicting_lock(s->txns, CLAIM_ALL_KEYS | writes);
+    if (UNLIKELY(s->locks.attachments != NULL) && lock_find_released(c, q->args[i], &lock) &&
+        attachments_are_claimed(s, lock))
+        return true;
     while ((at = command_next_key(c, at, q->args[i], q->n_args[i])) != 0)
         if (is_key_blocked(s, q->args[i][at], writes, q->now)) return true;
     struct cursor effects = mirror_effects_of_command(c, q->args[i]);
@@ -351,6 +356,9 @@ void claims_collect(const struct shard *s, const struct shard_request *q, struct
         uint32_t at = 0;
         if (IS_MUTANT(s->config.mutant, txn_free_read) && q->is_cross_shard && !writes) continue;
         if (c->flags & CF_FANOUT) buf_put_u64(out, CLAIM_ALL_KEYS | writes);
+        struct lock_grant lock;
+        if (UNLIKELY(s->locks.attachments != NULL) && lock_find_released(c, q->args[i], &lock))
+            attachments_collect_claims(s, lock, out);
         while ((at = command_next_key(c, at, q->args[i], q->n_args[i])) != 0) {
             if (is_in_steps) coroutine_charge(out->mem, 2);
             append_claim(out, q->args[i][at], writes);
@@ -413,6 +421,11 @@ bool txn_queue_if_blocked(struct shard *s, const struct shard_request *q)
     else
         waiter_free(s, w);
     return waits;
+}
+
+void txn_queue_for_claims(struct shard *s, uint64_t ticket, struct buf *claims)
+{
+    waiter_enqueue(s, waiter_new(s, &(struct shard_request){.ticket = ticket}, claims));
 }
 
 /* Queues the running request until the key lock `claim` is available. Always returns

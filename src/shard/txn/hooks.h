@@ -35,6 +35,9 @@ static inline bool txn_delays_request(struct shard *s, const struct shard_reques
 /* Returns whether a script must wait for a transaction lock on a key that the script did
  * not declare. If so, queues the request. */
 bool txn_delays_script_key(struct shard *s, struct bytes key, bool writes);
+/* Queues work without a request under `ticket`, so that later transactions do not lock the keys of
+ * `claims` before shard_cancel_key_wait(). Frees `claims`. */
+void txn_queue_for_claims(struct shard *s, uint64_t ticket, struct buf *claims);
 /* Returns whether a script that lists keys must wait, which is the case while a
  * transaction has a write lock on any key of the shard. If so, queues the request. */
 bool txn_delays_all_keys_access(struct shard *s);
@@ -97,6 +100,9 @@ void lock_on_rollback(struct shard *s, const struct shard_request *q);
 /* Checks the request's FENCE commands. Returns ERROR_NONE if each names the current token
  * of its lock. */
 enum error_code lock_check_fences(struct shard *s, const struct shard_request *q);
+struct lock_grant;
+/* Gets the lock and the token of a LOCK RELEASE. Returns false for any other command. */
+bool lock_find_released(const struct command *c, const struct bytes *args, struct lock_grant *out);
 /* Executes a LOCK or FENCE command. This implements view.lock; `ctx` is the shard. */
 void lock_run_command(void *ctx, const struct command_call *call);
 /* Adds the remaining time of at most `locks_max` locks to the current log entry. Starts at the scan

@@ -23,6 +23,9 @@
  * issues the first token of an epoch only after it has led for longer than two servers'
  * clocks may differ.
  *
+ * The entry that removes a lock also deletes its attached keys (attachment.h), so the lock stays
+ * until no transaction holds one of those keys.
+ *
  * FENCE checks only the item, not the lease. While the item has the token, no other
  * client was granted the lock, even if the lease ended long ago. */
 #include "base/hash.h"
@@ -30,6 +33,7 @@
 #include "base/text.h"
 #include "data/caller.h"
 #include "meta/meta.h"
+#include "shard/txn/attachment.h"
 #include "shard/txn/hooks.h"
 #include "shard/txn/lock_move.h"
 #include "shard/txn/mirror_portable.h"
@@ -40,10 +44,11 @@ enum {
     LOCKS_MAX = 65536,
     DAY_MS = 86400000,
     TOKEN_WAIT_MS = 1000,
-    EXPIRED_MAX = 128,     /* Maximum expired locks removed per log entry. */
+    EXPIRED_MAX = 128,     /* An entry removes no more locks after this many locks and keys. */
     LIST_PAGE_LOCKS = 256, /* Approximate number of locks per LOCK LIST page. */
     /* Retry delay if the leader cannot log the removal of an expired lock. */
     EXPIRE_RETRY_MS = 100,
+    CLAIMED_RETRY_MS = 5, /* The same, if new transactions wait for the removal. */
 };
 #define EPOCH_OF_OTHER_CLUSTER UINT32_MAX /* The epoch of a token that a mirror has received. */
 /* A new leader may have to wait before it issues the first fencing token. Requests that wait for
@@ -55,7 +60,8 @@ struct lease {
     struct heap_node end;
     struct log_index grant_index;
     uint32_t ttl_ms;
-    uint32_t len;
+    uint16_t len;
+    bool awaits_keys; /* The expiry waits in the queues of the attached keys. */
     uint8_t name[];
 };
 
@@ -147,20 +153,34 @@ static struct lease *lease_new(struct shard *s, struct bytes name)
 {
     struct lease *lease = mem_alloc_zeroed(s->config.mem, sizeof *lease + name.len);
 
-    lease->len = (uint32_t)name.len;
+    lease->len = (uint16_t)name.len;
     memcpy(lease->name, name.at, name.len);
     hmap_put(&s->locks.leases, hash64(name), lease);
     return lease;
 }
 
+/* Returns the ticket under which the expiry of a lock waits for transactions. */
+static uint64_t lease_ticket(const struct lease *lease)
+{
+    return ~hash64(lease_name(lease));
+}
+
+static void lease_leave_key_queues(struct shard *s, struct lease *lease)
+{
+    if (lease->awaits_keys) (void)shard_cancel_key_wait(s, lease_ticket(lease));
+    lease->awaits_keys = false;
+}
+
 static void lease_set_ttl(struct shard *s, struct lease *lease, uint32_t ttl_ms)
 {
+    lease_leave_key_queues(s, lease);
     lease->ttl_ms = ttl_ms;
     heap_set(&s->locks.leases_by_end, &lease->end, instant_after_ms(s, ttl_ms).ns);
 }
 
 static void lease_free(struct shard *s, struct lease *lease)
 {
+    lease_leave_key_queues(s, lease);
     hmap_remove(&s->locks.leases, hash64(lease_name(lease)));
     heap_remove(&s->locks.leases_by_end, &lease->end);
     mem_free(s->config.mem, lease, sizeof *lease + lease->len);
@@ -205,6 +225,7 @@ static void free_all_leases(struct shard *s)
 void lock_free_state(struct shard *s)
 {
     free_all_leases(s);
+    attachments_free(s);
     hmap_free(&s->locks.leases);
     heap_free(&s->locks.leases_by_end);
     buf_free(&s->locks.wakeups);
@@ -222,6 +243,19 @@ static bool next_lock(const struct shard *s, struct key_walk *w, struct bytes *n
     return true;
 }
 
+/* Returns the current grant of a lock. Its token is 0 if the lock is free. */
+static struct lock_grant find_grant(struct shard *s, struct bytes name)
+{
+    struct lock_record lock;
+
+    return (struct lock_grant){name, find_lock_item(s, SYSTEM_LOCK, name, &lock) ? lock.token : 0};
+}
+
+static bool is_grant_current(struct shard *s, struct lock_grant grant)
+{
+    return find_grant(s, grant.name).token == grant.token;
+}
+
 void lock_update_leases(struct shard *s)
 {
     struct key_walk w = system_kind_walk(SYSTEM_LOCK);
@@ -231,6 +265,7 @@ void lock_update_leases(struct shard *s)
     if (s->locks.term.v == s->leader_term.v && s->locks.is_mirror == mirror_keeps_portable_items(s))
         return;
     free_all_leases(s);
+    if (s->locks.term.v != s->leader_term.v) attachments_load(s);
     s->locks.term = s->leader_term;
     s->locks.is_mirror = mirror_keeps_portable_items(s);
     s->locks.leader_since = s->now;
@@ -238,6 +273,7 @@ void lock_update_leases(struct shard *s)
         lease_set_ttl(s, lease_new(s, name), remaining_ms(&lock));
     s->locks.has_last_token = find_lock_item(s, SYSTEM_FENCING_TOKEN, (struct bytes){NULL, 0},
                                              &lock);
+    attachments_find_orphans(s, is_grant_current);
 }
 
 bool lock_emit_remaining_times(struct shard *s, struct key_position *place, uint32_t *skip,
@@ -278,10 +314,10 @@ bool lock_leases_are_valid(const struct shard *s)
     struct bytes name;
     struct lock_record lock;
 
-    if (!s->is_ready || s->locks.term.v != s->leader_term.v || s->locks.is_mirror) return true;
-    for (; next_lock(s, &w, &name, &lock); n++)
+    if (!s->is_ready || s->locks.term.v != s->leader_term.v) return true;
+    for (; !s->locks.is_mirror && next_lock(s, &w, &name, &lock); n++)
         if (lease_find(s, name) == NULL) return false;
-    return n == shard_count_locks(s);
+    return n == shard_count_locks(s) && attachments_are_valid(s);
 }
 
 static struct lease *first_expired_lease(const struct shard *s)
@@ -289,6 +325,32 @@ static struct lease *first_expired_lease(const struct shard *s)
     struct heap_node *node = heap_min(&s->locks.leases_by_end);
 
     return node != NULL && node->key <= s->now.ns ? (struct lease *)(void *)node : NULL;
+}
+
+/* Deletes the keys of an expired lock, and adds their number to *n_keys. Returns false, and
+ * postpones the expiry, if that is not possible now. Later transactions then wait for the keys, or
+ * they could keep the lock alive for ever. */
+static bool try_expire_keys(struct shard *s, struct lease *lease, uint32_t *n_keys)
+{
+    if (s->locks.attachments == NULL) return true;
+    const struct lock_grant grant = find_grant(s, lease_name(lease));
+
+    if (attachments_can_expire(s, grant)) {
+        *n_keys += attachments_count(s, grant);
+        attachments_delete_keys(s, grant, EFFECT_EXPIRED);
+        return true;
+    }
+    const bool is_claimed = attachments_are_claimed(s, grant);
+    if (is_claimed && !lease->awaits_keys) {
+        struct buf claims = buf_new(s->config.mem);
+        attachments_collect_claims(s, grant, &claims);
+        txn_queue_for_claims(s, lease_ticket(lease), &claims);
+    }
+    if (!is_claimed) lease_leave_key_queues(s, lease);
+    lease->awaits_keys = is_claimed;
+    heap_set(&s->locks.leases_by_end, &lease->end,
+             instant_after_ms(s, is_claimed ? CLAIMED_RETRY_MS : EXPIRE_RETRY_MS).ns);
+    return false;
 }
 
 static void remove_expired_locks(struct shard *s)
@@ -305,9 +367,11 @@ static void remove_expired_locks(struct shard *s)
         /* Postpone the release while a resharding has frozen this lock. The destination shards
          * would not learn of a release after this shard's END marker. */
         if (s->ops->is_key_frozen(s, lease_name(lease))) {
+            lease_leave_key_queues(s, lease);
             heap_set(&s->locks.leases_by_end, &lease->end, instant_after_ms(s, EXPIRE_RETRY_MS).ns);
             continue;
         }
+        if (!try_expire_keys(s, lease, &n)) continue;
         emit_lock_removal(s, lease_name(lease));
         shard_queue_wakeup(s, hash64(lease_name(lease)));
         lease_free(s, lease);
@@ -324,7 +388,13 @@ void lock_on_iteration(struct shard *s)
         l->token_wait_until.ns = 0;
         shard_queue_wakeup(s, TOKEN_WAKEUP_ID);
     }
-    if (!mirror_keeps_portable_items(s)) remove_expired_locks(s);
+    if (mirror_keeps_portable_items(s)) return;
+    if (UNLIKELY(l->attachments != NULL)) {
+        lock_update_leases(s);
+        if (attachments_have_orphans(s) && raft_may_propose(s->raft) == RAFT_PROPOSED)
+            attachments_delete_orphans(s);
+    }
+    remove_expired_locks(s);
 }
 
 struct instant lock_wake_time(struct shard *s)
@@ -338,6 +408,8 @@ struct instant lock_wake_time(struct shard *s)
     const struct heap_node *node = heap_min(&s->locks.leases_by_end);
     struct instant wake = s->locks.token_wait_until;
     if (node != NULL && (wake.ns == 0 || node->key < wake.ns)) wake.ns = node->key;
+    if (UNLIKELY(s->locks.attachments != NULL) && attachments_have_orphans(s))
+        return instant_after_ms(s, CLAIMED_RETRY_MS);
     return wake.ns != 0 && wake.ns <= s->now.ns ? instant_after_ms(s, EXPIRE_RETRY_MS) : wake;
 }
 
@@ -436,7 +508,7 @@ static bool must_wait_for_token(struct shard *s)
 }
 
 /* Returns the state of a lock for an acquire request. Fills in `lock` if the lock's item
- * exists. */
+ * exists. An expired lock is taken over only if it has no keys to delete. */
 static enum lock_availability check_availability(struct shard *s, const struct shard_request *q,
                                                  const struct acquire_args *acquire,
                                                  struct lock_record *lock)
@@ -444,7 +516,8 @@ static enum lock_availability check_availability(struct shard *s, const struct s
     const struct lease *lease = lease_find(s, acquire->name);
 
     if (find_lock_item(s, SYSTEM_LOCK, acquire->name, lock) && lease != NULL &&
-        !is_lease_expired(s, lease))
+        (!is_lease_expired(s, lease) ||
+         attachments_count(s, (struct lock_grant){acquire->name, lock->token}) > 0))
         return acquire->owner.len > 0 && bytes_equal(acquire->owner, lock->owner)
                    ? LOCK_HELD_BY_CALLER
                    : LOCK_HELD_BY_OTHER;
@@ -599,8 +672,27 @@ static enum error_code run_lock_release(struct shard *s, const struct command_ca
 
     if (error != ERROR_NONE && error != ERROR_FENCED) return error;
     reply_int(call->reply, error == ERROR_NONE);
-    if (error == ERROR_NONE) lock_remove(s, name);
+    if (error == ERROR_FENCED) return ERROR_NONE;
+    attachments_delete_keys(s, (struct lock_grant){name, lock.token}, 0);
+    lock_remove(s, name);
     return ERROR_NONE;
+}
+
+bool lock_find_released(const struct command *c, const struct bytes *args, struct lock_grant *out)
+{
+    if (c->id != COMMAND_LOCK_RELEASE) return false;
+    out->name = args[2];
+    return parse_token(args[3], &out->token) == ERROR_NONE;
+}
+
+static enum error_code run_lock_attach(struct shard *s, const struct command_call *call)
+{
+    struct lock_record lock;
+
+    if (!shard_has_feature(s, META_FEATURE_LOCK_ATTACH)) return ERROR_NEWER_COMMAND;
+    const enum error_code error = check_token(s, call->args[2], call->args[3], &lock);
+    if (error != ERROR_NONE) return error;
+    return attachments_add(s, (struct lock_grant){call->args[2], lock.token}, call, 4);
 }
 
 /* Restarts the timer of each lock whose LOCK RELEASE in `q` was rolled back. The release discarded
@@ -622,8 +714,11 @@ enum error_code lock_check_fences(struct shard *s, const struct shard_request *q
 {
     for (uint32_t i = 0; i < q->n_commands; i++) {
         struct lock_record lock;
-        if (LIKELY(q->commands[i]->id != COMMAND_FENCE)) continue;
-        if (q->lock_error != ERROR_NONE) return q->lock_error;
+        if (LIKELY((q->commands[i]->flags & CF_LOCK) == 0)) continue;
+        if (q->lock_error != ERROR_NONE && command_guards_exec(q->commands[i]) &&
+            (q->is_exec || q->commands[i]->id == COMMAND_FENCE))
+            return q->lock_error;
+        if (q->commands[i]->id != COMMAND_FENCE) continue;
         if (!q->is_exec && !q->is_cross_shard) return ERROR_FENCE_ALONE;
         s->eval.must_confirm_leader = true;
         const enum error_code error = check_token(s, q->args[i][1], q->args[i][2], &lock);
@@ -693,6 +788,7 @@ void lock_remove_in_slots(struct shard *s, uint32_t first_slot, uint32_t last_sl
         lock_remove(s, (struct bytes){memcpy(copy, name.at, name.len), name.len});
         w.skip--;
     }
+    attachments_detach_slots(s, first_slot, last_slot);
 }
 
 uint64_t lock_count_prefix(const struct shard *s, struct bytes prefix)
@@ -737,7 +833,7 @@ static void reply_lock_info(const struct shard *s, const struct shard_request *q
     const uint64_t end_ns = lease != NULL ? lease->end.key
                                           : instant_after_ms(s, remaining_ms(lock)).ns;
 
-    reply_map(reply, 6);
+    reply_map(reply, 7);
     reply_bulk_str(reply, "name");
     reply_bulk(reply, name);
     reply_map_field_uint(reply, "token", lock->token);
@@ -747,6 +843,8 @@ static void reply_lock_info(const struct shard *s, const struct shard_request *q
     reply_map_field_uint(reply, "left-ms",
                          end_ns > s->now.ns ? (end_ns - s->now.ns) / NS_PER_MS : 0);
     reply_map_field_uint(reply, "waiting", queue == NULL ? 0 : queue->n);
+    reply_map_field_uint(reply, "keys",
+                         attachments_count(s, (struct lock_grant){name, lock->token}));
 }
 
 static enum error_code run_lock_info(struct shard *s, const struct shard_request *q,
@@ -812,6 +910,7 @@ void lock_run_command(void *ctx, const struct command_call *call)
         case COMMAND_LOCK_ACQUIRE: error = run_lock_acquire(s, q, call); break;
         case COMMAND_LOCK_RENEW: error = run_lock_renew(s, call); break;
         case COMMAND_LOCK_RELEASE: error = run_lock_release(s, call); break;
+        case COMMAND_LOCK_ATTACH: error = run_lock_attach(s, call); break;
         case COMMAND_LOCK_INFO: error = run_lock_info(s, q, call); break;
         case COMMAND_LOCK_LIST: error = run_lock_list(s, q, call); break;
         /* FENCE only replies OK here, because lock_check_fences() has checked its token before
@@ -819,5 +918,10 @@ void lock_run_command(void *ctx, const struct command_call *call)
         case COMMAND_FENCE: reply_ok(call->reply); break;
         }
     }
-    if (error != ERROR_NONE) s->ops->reply_error(s, call->reply, error, call->command->name);
+    if (error == ERROR_NONE) return;
+    s->ops->reply_error(s, call->reply, error, call->command->name);
+    /* Undo the transaction, whose keys would otherwise exist without a lock. */
+    if (call->command->id == COMMAND_LOCK_ATTACH && q->lock_error == ERROR_NONE &&
+        !IS_MUTANT(s->config.mutant, attach_failure_commits))
+        *call->aborted = true;
 }

@@ -30,7 +30,7 @@ void mirror_store_portable(struct shard *s, const struct effect *e)
     if (e->kind == EFFECT_DELETE && !exists) return;
     fitted.flags = EFFECT_SYSTEM | (exists ? 0 : EFFECT_CREATED);
     s->ops->emit_effect(s, &fitted);
-    if (portable_effect_key(e, &name)) lock_update_lease(s, name);
+    if (e->key.at[0] == SYSTEM_LOCK && portable_effect_key(e, &name)) lock_update_lease(s, name);
 }
 
 static enum error_code emit_request_id(struct shard *s, struct effect e)
@@ -51,7 +51,6 @@ static enum error_code emit_request_id(struct shard *s, struct effect e)
 
 enum error_code mirror_emit_portable(struct shard *s, const struct effect *e)
 {
-    struct lock_record lock;
     uint16_t first_slot, last_slot;
 
     /* Such an id was used in MODE paxos, whose ids belong to a hash slot. */
@@ -62,8 +61,9 @@ enum error_code mirror_emit_portable(struct shard *s, const struct effect *e)
         lock_remove_in_slots(s, first_slot, last_slot);
         return ERROR_NONE;
     }
-    if (e->kind == EFFECT_PUT && !(lock_decode(e->value, &lock) && lock.token <= LOCK_TOKEN_MAX))
-        return ERROR_EFFECTS_INVALID;
+    if (e->key.at[0] == SYSTEM_ATTACHMENT && !shard_has_feature(s, META_FEATURE_LOCK_ATTACH))
+        return ERROR_NEWER_COMMAND;
+    if (e->kind == EFFECT_PUT && !lock_item_is_valid(e)) return ERROR_EFFECTS_INVALID;
     mirror_store_portable(s, e);
     return ERROR_NONE;
 }

@@ -3,6 +3,7 @@
 #include "shard/txn/record_codec.h"
 
 enum { LOCK_FORMAT = 1, LOCK_FORMAT_USED = 2, DEDUP_FORMAT = 1, DEDUP_FORMAT_MIRRORED = 2 };
+enum { ATTACHMENT_FORMAT = 1 };
 
 void lock_encode(struct buf *out, const struct lock_record *lock)
 {
@@ -25,6 +26,33 @@ bool lock_decode(struct bytes value, struct lock_record *out)
         return false;
     out->owner = (struct bytes){in.at, cursor_remaining(&in)};
     return out->used_ms <= out->ttl_ms;
+}
+
+void attachment_encode(struct buf *out, uint64_t token, struct bytes lock_name)
+{
+    buf_put_u8(out, ATTACHMENT_FORMAT);
+    buf_put_u64(out, token);
+    buf_put(out, lock_name.at, lock_name.len);
+}
+
+bool attachment_decode(struct bytes value, uint64_t *token, struct bytes *lock_name)
+{
+    struct cursor in = cursor_of(value);
+    uint8_t format;
+
+    if (!get_u8(&in, &format) || format != ATTACHMENT_FORMAT || !get_u64(&in, token)) return false;
+    *lock_name = (struct bytes){in.at, cursor_remaining(&in)};
+    return lock_name->len > 0 && lock_name->len <= UINT8_MAX;
+}
+
+bool lock_item_is_valid(const struct effect *put)
+{
+    struct lock_record lock;
+    struct bytes name;
+
+    return (put->key.at[0] == SYSTEM_LOCK ? lock_decode(put->value, &lock)
+                                          : attachment_decode(put->value, &lock.token, &name)) &&
+           lock.token <= LOCK_TOKEN_MAX;
 }
 
 void dedup_value_encode(struct buf *out, const struct dedup_value *v)

@@ -3,7 +3,7 @@
  * describe the formats. A resharding sends the values to other servers. */
 #pragma once
 
-#include "base/buf.h"
+#include "data/item.h"
 
 #define LOCK_TOKEN_MAX ((INT64_C(1) << 53) - 1)
 
@@ -22,6 +22,14 @@ struct lock_record {
 void lock_encode(struct buf *out, const struct lock_record *lock);
 /* Returns false if `value` is not the value of a lock. */
 MUST_USE bool lock_decode(struct bytes value, struct lock_record *out);
+
+/* Appends the value of an attachment (attachment.h). */
+void attachment_encode(struct buf *out, uint64_t token, struct bytes lock_name);
+/* Returns false if `value` is not the value of an attachment. */
+MUST_USE bool attachment_decode(struct bytes value, uint64_t *token, struct bytes *lock_name);
+
+/* Returns whether the PUT of a lock or an attachment has a valid value. */
+bool lock_item_is_valid(const struct effect *put);
 
 /* Size of the header that precedes the reply in a stored request id's value. */
 enum { DEDUP_HEAD_BYTES = 1 + 1 + 8 };

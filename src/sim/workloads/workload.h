@@ -98,6 +98,8 @@ bool workload_finished(struct world *w);
 extern const struct workload workload_streams;
 /* Tests FUNCTION LOAD and FCALL. See functions.c. */
 extern const struct workload workload_functions;
+/* Tests LOCK ATTACH. See attached_keys.c. */
+extern const struct workload workload_attached_keys;
 /* Tests ACL users. See users.c. */
 extern const struct workload workload_users;
 /* These test that one full or hung disk fails no request, in the modes with and without a leader.

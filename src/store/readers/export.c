@@ -3,6 +3,8 @@
  * (data/backup_format.h). See export.h. */
 #include "store/readers/export.h"
 #include "base/check.h"
+#include "base/hash.h"
+#include "base/hmap.h"
 #include "base/temporary.h"
 #include "data/backup_format.h"
 #include "data/collection/chunks.h"
@@ -53,6 +55,7 @@ struct store_export {
     bool (*prefix_of)(struct bytes key, struct bytes *prefix);
     struct buf omitted_prefix;
     uint64_t n_omitted;
+    struct hmap attached; /* The hashes of the attached keys, which a backup stream omits. */
 
     struct cell_decoder *cell_decoder; /* The CRDT decoder in MODE multi, else NULL. */
     /* The values of the MODE multi key being exported. Empty if the key's record holds a single
@@ -76,6 +79,7 @@ void store_export_close(struct store_export *x)
     sibling_list_free(&x->values);
     buf_free(&x->encoded);
     buf_free(&x->omitted_prefix);
+    hmap_free(&x->attached);
     if (x->cell_decoder != NULL) cell_decoder_free(x->cell_decoder);
     checkpoint_iter_close(&x->from.iter, x->mem);
     temporary_mem_free(x->temporary);
@@ -94,6 +98,7 @@ struct store_export *store_export_open(struct mem *mem, struct kv kv, struct gro
     x->values = sibling_list_new(mem);
     x->encoded = buf_new(mem);
     x->omitted_prefix = buf_new(mem);
+    x->attached = hmap_new(mem);
     if (!checkpoint_iter_open(&x->from.iter, kv, mem, group)) {
         store_export_close(x);
         return NULL;
@@ -270,6 +275,49 @@ static void load_encoded_siblings(struct store_export *x, const struct item_reco
         sibling_list_decode(&x->values, buf_bytes(&x->encoded));
 }
 
+/* Moves to the next system item of this kind. Returns false after the last one. */
+static bool next_item_of_kind(struct store_export *x, uint8_t kind, struct checkpoint_record *out)
+{
+    struct engine_key first;
+
+    engine_key_for_item(&first, x->from.iter.root.gen, system_kind_start(kind).v, BYTES_OF(""));
+    const enum item_read result = x->is_inside_kind
+                                      ? checkpoint_iter_next(&x->from.iter, out)
+                                      : checkpoint_iter_seek(&x->from.iter, &first, out);
+    x->is_inside_kind = result != ITEM_READ_END &&
+                        !(out->has_position &&
+                          out->at.position >= system_kind_start((uint8_t)(kind + 1)).v);
+    if (x->is_inside_kind && result == ITEM_READ_CORRUPT)
+        checkpoint_fail_on_record(&x->from, out->key);
+    return x->is_inside_kind;
+}
+
+/* Lists the keys that end with a lock, and rewinds the iterator. A backup has no locks. */
+static void list_attached_keys(struct store_export *x)
+{
+    struct checkpoint_record record;
+
+    while (x->cell_decoder == NULL && next_item_of_kind(x, SYSTEM_ATTACHMENT, &record)) {
+        const struct bytes item_key = current_key(x, &record.r);
+        hmap_put(&x->attached, hash64((struct bytes){item_key.at + 1, item_key.len - 1}), x);
+    }
+    x->from.iter.key.len = 0;
+}
+
+static bool is_attached(struct store_export *x, struct item_record *r)
+{
+    uint8_t item_key[SYSTEM_KEY_MAX] = {SYSTEM_ATTACHMENT};
+    struct bytes key = current_key(x, r), value;
+
+    if (key.len == 0 || key.len >= sizeof item_key || hmap_find(&x->attached, hash64(key)) == NULL)
+        return false;
+    memcpy(item_key + 1, key.at, key.len);
+    if (store_export_find_system_item(x, (struct bytes){item_key, 1 + key.len}, &value))
+        return true;
+    (void)read_record(x, r);
+    return false;
+}
+
 static bool find_next_exported_key(struct store_export *x, struct item_record *r)
 {
     while (next_user_key(x, r)) {
@@ -277,7 +325,7 @@ static bool find_next_exported_key(struct store_export *x, struct item_record *r
         x->values.n = x->next_value = 0;
         x->has_documents = false;
         if (r->type == ITEM_TOMBSTONE) continue;
-        if (is_omitted(x, current_key(x, r))) {
+        if (is_omitted(x, current_key(x, r)) || (x->attached.count > 0 && is_attached(x, r))) {
             x->n_omitted++;
             continue;
         }
@@ -443,6 +491,7 @@ static void put_records(const void *arg)
         if (x->is_dumping || x->is_chunked) dump_encoder_release_records(&x->dump);
         switch (x->state) {
         case AT_HEAD:
+            list_attached_keys(x);
             backup_put_head(&x->writer, out, x->group, x->from.iter.root.term,
                             x->from.iter.root.index);
             x->state = AT_KEY;
@@ -537,34 +586,18 @@ static void open_next_key(struct store_export *x)
     key_effects_open(x->effects, &at, &r, x->uses_edits);
 }
 
-/* Moves to the next system item of the kind x->portable_kind. Returns false after the last one. */
-static bool next_item_of_kind(struct store_export *x, struct checkpoint_record *out)
-{
-    struct engine_key first;
-
-    engine_key_for_item(&first, x->from.iter.root.gen, system_kind_start(x->portable_kind).v,
-                        BYTES_OF(""));
-    const enum item_read result = x->is_inside_kind
-                                      ? checkpoint_iter_next(&x->from.iter, out)
-                                      : checkpoint_iter_seek(&x->from.iter, &first, out);
-    x->is_inside_kind = result != ITEM_READ_END &&
-                        !(out->has_position &&
-                          out->at.position >= system_kind_start((uint8_t)(x->portable_kind + 1)).v);
-    if (x->is_inside_kind && result == ITEM_READ_CORRUPT)
-        checkpoint_fail_on_record(&x->from, out->key);
-    return x->is_inside_kind;
-}
-
-/* Appends the next request id, fencing token or lock, in that order. The lock reset follows the
- * token, so a shard that has never granted a lock has none. */
+/* Appends the next request id, fencing token, lock or attachment, in that order. The lock reset
+ * follows the token, so a shard that has never granted a lock has none. */
 static void put_portable_item(struct store_export *x, struct buf *out)
 {
     struct checkpoint_record record;
     struct bytes name;
 
-    if (!next_item_of_kind(x, &record)) {
-        if (x->portable_kind == SYSTEM_LOCK) x->state = AT_DONE;
-        x->portable_kind = x->portable_kind == SYSTEM_DEDUP ? SYSTEM_FENCING_TOKEN : SYSTEM_LOCK;
+    if (!next_item_of_kind(x, x->portable_kind, &record)) {
+        if (x->portable_kind == SYSTEM_ATTACHMENT) x->state = AT_DONE;
+        x->portable_kind = x->portable_kind == SYSTEM_DEDUP           ? SYSTEM_FENCING_TOKEN
+                           : x->portable_kind == SYSTEM_FENCING_TOKEN ? SYSTEM_LOCK
+                                                                      : SYSTEM_ATTACHMENT;
         return;
     }
     const bool omits_value = x->portable_kind == SYSTEM_DEDUP &&

@@ -5,6 +5,7 @@
 #include <sys/mman.h>
 
 #include "base/hash.h"
+#include "data/feed/portable_item.h"
 #include "host/os/entropy.h"
 
 enum {
@@ -192,6 +193,7 @@ void direct_keys_count(struct direct_keys *d, uint32_t keyspace, struct bytes ef
                        uint32_t first_slot, uint32_t last_slot)
 {
     struct effect_batch batch;
+    struct bytes attached;
     bool has_flushed = false; /* The second pass sends all of such an entry to the store. */
 
     d->n_entries++;
@@ -204,6 +206,10 @@ void direct_keys_count(struct direct_keys *d, uint32_t keyspace, struct bytes ef
                 count_plain_effect(d, keyspace, b);
             else
                 raise_state(d, b->hash, KEY_STORED);
+            if ((b->effect.flags & EFFECT_SYSTEM) != 0 &&
+                b->effect.key.at[0] == SYSTEM_ATTACHMENT &&
+                portable_effect_key(&b->effect, &attached))
+                raise_state(d, hash64(attached), KEY_STORED);
             if (b->effect.kind == EFFECT_RENAME)
                 raise_state(d, hash64(b->effect.value), KEY_STORED);
         }

@@ -322,7 +322,8 @@ bool segment_replay_run(const struct restore_plan *plan, struct archive_replay *
              SEGMENT_READ_RECORD &&
          (direct_keys_finish(&direct, m) || replay_report_error(replay, replay->dir->error));
     direct_keys_free(&direct);
-    if (ok && replay->has_skipped_locks) print_note("locks are not restored");
+    if (ok && replay->has_skipped_locks)
+        print_note("locks are not restored, nor are their attached keys");
     if (ok && replay->has_skipped_request_ids) print_note("request ids are not restored");
     return ok;
 }

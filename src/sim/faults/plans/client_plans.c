@@ -95,6 +95,20 @@ static const struct plan plans[] = {
         .n_marks = 5,
     },
     {
+        .name = "attach",
+        .about = "keys end with their locks while cross-shard transactions use them: kills, "
+                 "partitions and leader transfers",
+        .machines = 3, .shards = 1, .faults_ms = 6000, .workload = &workload_attached_keys,
+        .policies = {"MODE raft SHARDS 3"}, .initial_level = META_FEATURE_LEVEL_MAX,
+        .net_min_us = 100, .net_max_us = 5000, .sync_min_us = 100, .sync_max_us = 5000,
+        .faults = {
+            {FAULT_KILL, 1, 3, 50, 1500, 0, 0}, {FAULT_PARTITION, 0, 2, 500, 2500, 0, 0},
+            {FAULT_FAILOVER, 1, 3, 0, 0, 0, 0}, {FAULT_DISCONNECT, 0, 3, 0, 0, 0, 0},
+        },
+        .marks = {MARK_attached_keys_ended, MARK_kills},
+        .n_marks = 2,
+    },
+    {
         .name = "lock-transfers",
         .about = "locks, one of them abandoned, during planned leader transfers",
         .machines = 3, .shards = 1, .faults_ms = 40000, .traits = PLAN_LOCKS,

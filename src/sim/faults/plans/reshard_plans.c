@@ -398,6 +398,16 @@ static const struct plan plans[] = {
         .n_marks = 3,
     },
     {
+        .name = "reshard-attach",
+        .about = "keys end with their locks during reshardings",
+        .machines = 3, .shards = 1, .faults_ms = 8000, LAN, .is_long = true,
+        .workload = &workload_attached_keys, .policies = {"MODE raft SHARDS 2"},
+        .initial_level = META_FEATURE_LEVEL_MAX, .reshard = {.keyspaces = {"own"}},
+        .faults = {OUTAGES(1, 4)},
+        .marks = {MARK_cutovers, MARK_attached_keys_ended},
+        .n_marks = 2,
+    },
+    {
         .name = "reshard-expiry",
         .about = "TTLs during reshardings, while one wall clock is wrong by hours",
         .machines = 3, .shards = 1, .faults_ms = 15000, LAN, .is_long = true,

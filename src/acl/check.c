@@ -3,6 +3,7 @@
 #include "acl/check.h"
 
 #include "acl/selector.h"
+#include "data/keys/database.h"
 
 enum {
     KEYSPACE_NAME_MAX = 64,
@@ -14,6 +15,7 @@ struct checked_command {
     const struct bytes *args;
     uint32_t n_args;
     uint32_t checked_key; /* The keys up to this argument are known to be permitted. */
+    struct acl_databases databases;
 };
 
 /* A selector's reason for denying a command, and the argument that it failed on. */
@@ -71,6 +73,22 @@ static uint32_t required_all_keys_access(const struct checked_command *call)
         return ACL_WRITE;
     const uint32_t at = acl_keyspace_arg_index(call->c, &access);
     return at != 0 && bytes_equal(call->args[at], BYTES_OF("default")) ? access : 0;
+}
+
+/* Returns the databases that the command uses without naming them. A keyspace is named without its
+ * database, and SWAPDB can move it at any time, so managing a keyspace needs all databases. */
+static struct acl_databases implied_databases(const struct checked_command *call)
+{
+    const struct command *c = call->c;
+    uint32_t unused;
+
+    if ((c->flags & (CF_SHARD | CF_WHOLE_DATABASE)) != 0 || c->first_key != 0)
+        return call->databases;
+    if (c->permission == NEEDS_READ_ALL || c->permission == NEEDS_WRITE_ALL ||
+        acl_keyspace_arg_index(c, &unused) != 0 || c->id == COMMAND_MONITOR ||
+        ((c->flags & CF_FANOUT) != 0 && (c->flags & CF_ADMIN) != 0))
+        return ACL_ALL_DATABASES;
+    return (c->flags & CF_WRITE) != 0 ? call->databases : ACL_ANY_DATABASE;
 }
 
 /* ---- One selector ---- */
@@ -136,6 +154,38 @@ static bool deny_command(struct selector_denial *f, enum acl_reason reason, enum
     return false;
 }
 
+/* An invalid number is permitted, because the command then fails with its own error. */
+static bool permits_database_arg(const struct acl_selector *s, const struct checked_command *call,
+                                 uint32_t at, struct selector_denial *f)
+{
+    uint8_t number;
+
+    return database_parse_number(call->args[at], &number) != ERROR_NONE ||
+           selector_covers(s, acl_database(number)) ||
+           deny_command(f, ACL_DENIED_DATABASE, ACL_ONE_KEY, call->args[at], at);
+}
+
+static bool permits_databases(const struct acl_selector *s, const struct checked_command *call,
+                              struct selector_denial *f)
+{
+    const enum command_id id = call->c->id;
+    struct acl_databases used = implied_databases(call);
+    uint8_t number;
+
+    if (id == COMMAND_SELECT) return permits_database_arg(s, call, 1, f);
+    if (id == COMMAND_SWAPDB)
+        return database_parse_number(call->args[1], &number) != ERROR_NONE ||
+               database_parse_number(call->args[2], &number) != ERROR_NONE ||
+               (permits_database_arg(s, call, 1, f) && permits_database_arg(s, call, 2, f));
+    if (id == COMMAND_MOVE && !permits_database_arg(s, call, 2, f)) return false;
+    for (uint32_t at = 4; id == COMMAND_COPY && at < call->n_args; at++)
+        if (bytes_equal_nocase(call->args[at - 1], "db") &&
+            database_parse_number(call->args[at], &number) == ERROR_NONE)
+            used.bits |= acl_database(number).bits;
+    return selector_covers(s, used) ||
+           deny_command(f, ACL_DENIED_DATABASE, ACL_ONE_KEY, bytes_of_str(call->c->name), 0);
+}
+
 static bool permits_keys(const struct acl_selector *s, const struct checked_command *call,
                          struct selector_denial *f)
 {
@@ -159,6 +209,7 @@ static bool permits_keys(const struct acl_selector *s, const struct checked_comm
 static bool selector_permits_call(const struct acl_selector *s, const struct checked_command *call,
                                   struct selector_denial *f)
 {
+    if (UNLIKELY(s->denied_databases != 0) && !permits_databases(s, call, f)) return false;
     if (!permits_command(s, call))
         return deny_command(f, ACL_DENIED_COMMAND, ACL_ONE_KEY, bytes_of_str(call->c->name), 0);
     if (!s->keys.matches_all && !permits_keys(s, call, f)) return false;
@@ -172,25 +223,35 @@ static bool selector_permits_call(const struct acl_selector *s, const struct che
 
 /* ---- All selectors ---- */
 
+/* Returns whether the selector that gave denial `a` got further than the one that gave `b`. */
+static bool got_further(const struct selector_denial *a, const struct selector_denial *b)
+{
+    const bool b_is_database = b->denial.reason == ACL_DENIED_DATABASE;
+
+    if ((a->denial.reason == ACL_DENIED_DATABASE) != b_is_database) return b_is_database;
+    return a->arg_index > b->arg_index;
+}
+
 /* Does the work of acl_check_command(). As in Redis, the denial is that of the selector that got
  * furthest in the command. */
-static NOT_INLINED bool check_selectors(const struct acl_user *user, const struct command *c,
-                                        const struct bytes *args, uint32_t n_args,
-                                        struct acl_denial *denial)
+static NOT_INLINED bool check_selectors(const struct acl_user *user, struct acl_databases databases,
+                                        const struct command *c, const struct bytes *args,
+                                        uint32_t n_args, struct acl_denial *denial)
 {
-    const struct checked_command call = {c, args, n_args, 0};
+    const struct checked_command call = {c, args, n_args, 0, databases};
     struct selector_denial furthest = {.arg_index = 0}, f;
 
     for (uint32_t i = 0; i < user->n_selectors; i++) {
         if (selector_permits_call(&user->selectors[i], &call, &f)) return true;
-        if (i == 0 || f.arg_index > furthest.arg_index) furthest = f;
+        if (i == 0 || got_further(&f, &furthest)) furthest = f;
     }
     *denial = furthest.denial;
     return false;
 }
 
-bool acl_check_command(const struct acl_user *user, const struct command *c,
-                       const struct bytes *args, uint32_t n_args, struct acl_denial *denial)
+bool acl_check_command(const struct acl_user *user, struct acl_databases databases,
+                       const struct command *c, const struct bytes *args, uint32_t n_args,
+                       struct acl_denial *denial)
 {
     const struct acl_selector *root = &user->selectors[0];
     const uint32_t grant = root->grants[c->id];
@@ -203,14 +264,14 @@ bool acl_check_command(const struct acl_user *user, const struct command *c,
                    pattern_prefix_matches(p, args[1])))
             return true;
     }
-    return check_selectors(user, c, args, n_args, denial);
+    return check_selectors(user, databases, c, args, n_args, denial);
 }
 
-bool acl_continue_check(const struct acl_user *user, const struct command *c,
-                        const struct bytes *args, uint32_t n_args, struct acl_progress *p,
-                        uint32_t n_max)
+bool acl_continue_check(const struct acl_user *user, struct acl_databases databases,
+                        const struct command *c, const struct bytes *args, uint32_t n_args,
+                        struct acl_progress *p, uint32_t n_max)
 {
-    struct checked_command call = {c, args, n_args, 0};
+    struct checked_command call = {c, args, n_args, 0, databases};
     struct selector_denial unused;
 
     for (; !p->is_permitted && p->selector < user->n_selectors; p->selector++, p->key = 0) {
@@ -228,11 +289,11 @@ bool acl_continue_check(const struct acl_user *user, const struct command *c,
     return true;
 }
 
-bool acl_check_with_key(const struct acl_user *user, const struct command *c,
-                        const struct bytes *args, uint32_t n_args, const struct bytes *key,
-                        uint32_t access)
+bool acl_check_with_key(const struct acl_user *user, struct acl_databases databases,
+                        const struct command *c, const struct bytes *args, uint32_t n_args,
+                        const struct bytes *key, uint32_t access)
 {
-    const struct checked_command call = {c, args, n_args, 0};
+    const struct checked_command call = {c, args, n_args, 0, databases};
     struct selector_denial unused;
 
     for (uint32_t i = 0; i < user->n_selectors; i++) {
@@ -245,19 +306,27 @@ bool acl_check_with_key(const struct acl_user *user, const struct command *c,
     return false;
 }
 
-bool acl_check_feed(const struct acl_user *user, const struct command *c, const struct bytes *args,
-                    uint32_t n_args, struct acl_denial *denial)
+bool acl_check_feed(const struct acl_user *user, struct acl_databases databases,
+                    const struct command *c, const struct bytes *args, uint32_t n_args,
+                    struct acl_denial *denial)
 {
-    const struct checked_command call = {c, args, n_args, 0};
+    const struct checked_command call = {c, args, n_args, 0, databases};
     const struct command *missing = c, *feed = command_by_id(COMMAND_KEYSPACE_FEED);
+    bool lacks_database = false;
 
     for (uint32_t i = 0; i < user->n_selectors; i++) {
         if (!permits_command(&user->selectors[i], &call)) continue;
-        if (selector_may_run(&user->selectors[i], feed)) return true;
-        missing = feed;
+        if (!selector_may_run(&user->selectors[i], feed))
+            missing = feed;
+        else if (selector_covers(&user->selectors[i], databases))
+            return true;
+        else
+            lacks_database = true;
     }
-    *denial = (struct acl_denial){ACL_DENIED_COMMAND, bytes_of_str(missing->name),
-                                  missing == feed ? ACL_FEED : ACL_ONE_KEY};
+    *denial = lacks_database
+                  ? (struct acl_denial){ACL_DENIED_DATABASE, bytes_of_str(c->name), ACL_ONE_KEY}
+                  : (struct acl_denial){ACL_DENIED_COMMAND, bytes_of_str(missing->name),
+                                        missing == feed ? ACL_FEED : ACL_ONE_KEY};
     return false;
 }
 
@@ -276,12 +345,14 @@ bool acl_user_may_run(const struct acl_user *user, const struct command *c)
     return false;
 }
 
-bool acl_key_allowed(const struct acl_user *user, const struct command *c, struct bytes key,
-                     uint32_t access)
+bool acl_key_allowed(const struct acl_user *user, struct acl_databases databases,
+                     const struct command *c, struct bytes key, uint32_t access)
 {
     for (uint32_t i = 0; i < user->n_selectors; i++) {
         const struct acl_selector *s = &user->selectors[i];
-        if (selector_may_run(s, c) && pattern_set_matches(&s->keys, key, access)) return true;
+        if (selector_covers(s, databases) && selector_may_run(s, c) &&
+            pattern_set_matches(&s->keys, key, access))
+            return true;
     }
     return false;
 }
@@ -302,7 +373,9 @@ bool acl_all_keys_allowed(const struct acl_user *user, const struct command *c, 
 {
     for (uint32_t i = 0; i < user->n_selectors; i++) {
         const struct acl_selector *s = &user->selectors[i];
-        if (selector_may_run(s, c) && pattern_set_matches_all(&s->keys, access)) return true;
+        if (s->denied_databases == 0 && selector_may_run(s, c) &&
+            pattern_set_matches_all(&s->keys, access))
+            return true;
     }
     return false;
 }
@@ -320,14 +393,27 @@ static bool can_read_entire_keyspace(const struct acl_selector *s, struct bytes 
            pattern_set_matches(&s->keys, (struct bytes){tagged, name.len + 2}, access);
 }
 
-bool acl_feed_is_unfiltered(const struct acl_user *user, const struct command *c,
-                            struct bytes prefix)
+static bool permits_feed(const struct acl_selector *s, struct acl_databases databases,
+                         const struct command *c)
+{
+    return selector_covers(s, databases) && selector_may_run(s, c) &&
+           selector_may_run(s, command_by_id(COMMAND_KEYSPACE_FEED));
+}
+
+bool acl_feed_allowed(const struct acl_user *user, struct acl_databases databases,
+                      const struct command *c)
+{
+    for (uint32_t i = 0; i < user->n_selectors; i++)
+        if (permits_feed(&user->selectors[i], databases, c)) return true;
+    return false;
+}
+
+bool acl_feed_is_unfiltered(const struct acl_user *user, struct acl_databases databases,
+                            const struct command *c, struct bytes prefix)
 {
     for (uint32_t i = 0; i < user->n_selectors; i++) {
         const struct acl_selector *s = &user->selectors[i];
-        if (selector_may_run(s, c) && selector_may_run(s, command_by_id(COMMAND_KEYSPACE_FEED)) &&
-            can_read_entire_keyspace(s, prefix))
-            return true;
+        if (permits_feed(s, databases, c) && can_read_entire_keyspace(s, prefix)) return true;
     }
     return false;
 }
@@ -352,6 +438,14 @@ void acl_format_denial(const struct acl_user *user, const struct command *c,
         if (denial->scope == ACL_FEED)
             buf_putf(out, "; the change feed needs +keyspace|feed and +%s in one selector",
                      c->name);
+        return;
+    }
+    if (denial->reason == ACL_DENIED_DATABASE) {
+        if (verbose)
+            buf_putf(out, "User %s has no permissions to access database %.*s", name,
+                     BYTES_ARGS(object));
+        else
+            buf_putf(out, "No permissions to access database");
         return;
     }
     if (verbose) {

@@ -50,6 +50,19 @@ static void describe_channel_rules(struct rule_writer *w, const struct acl_selec
         append_rule(w, "&", s->channels.patterns[i].text);
 }
 
+static void describe_database_rule(struct rule_writer *w, const struct acl_selector *s)
+{
+    char text[DATABASE_RULE_MAX];
+
+    append_rule(w, "", selector_database_rule(s, text));
+}
+
+/* As in Valkey, ACL GETUSER shows an empty text for resetdbs. */
+static void describe_allowed_databases(struct rule_writer *w, const struct acl_selector *s)
+{
+    if (s->denied_databases != ACL_ALL_DATABASES.bits) describe_database_rule(w, s);
+}
+
 static void describe_command_rules(struct rule_writer *w, const struct acl_selector *s)
 {
     append_rule(w, s->starts_from_all ? "+" : "-", BYTES_OF("@all"));
@@ -62,6 +75,7 @@ static void describe_selector(struct rule_writer *w, const struct acl_selector *
     describe_key_rules(w, s);
     if (!s->channels.matches_all) append_rule(w, "", BYTES_OF("resetchannels"));
     describe_channel_rules(w, s);
+    if (s->denied_databases != 0) describe_database_rule(w, s);
     describe_command_rules(w, s);
 }
 
@@ -89,6 +103,9 @@ void acl_user_describe(const struct acl_user *user, struct buf *out)
         buf_putf(out, " #");
         hex_encode(out, (struct bytes){user->passwords[i], ACL_HASH_BYTES});
     }
+    if (user->limits.clients != 0) buf_putf(out, " max-clients=%u", user->limits.clients);
+    if (user->limits.commands_per_second != 0)
+        buf_putf(out, " max-rate=%u", user->limits.commands_per_second);
     describe_selector(&w, &user->selectors[0]);
     for (uint32_t i = 1; i < user->n_selectors; i++) {
         buf_putf(out, " (");
@@ -98,18 +115,19 @@ void acl_user_describe(const struct acl_user *user, struct buf *out)
     }
 }
 
-/* Writes the three map fields that describe a selector. */
-static void reply_selector(struct reply *r, const struct acl_selector *s)
+/* Writes the first `n_fields` of the map fields that describe a selector. */
+static void reply_selector(struct reply *r, const struct acl_selector *s, uint32_t n_fields)
 {
     static const struct {
         const char *name;
         void (*put)(struct rule_writer *w, const struct acl_selector *s);
     } fields[] = {{"commands", describe_command_rules},
                   {"keys", describe_key_rules},
-                  {"channels", describe_channel_rules}};
+                  {"channels", describe_channel_rules},
+                  {"databases", describe_allowed_databases}};
     struct buf text = buf_new(r->out->mem);
 
-    for (size_t i = 0; i < sizeof fields / sizeof *fields; i++) {
+    for (uint32_t i = 0; i < n_fields; i++) {
         text.len = 0;
         fields[i].put(&(struct rule_writer){.out = &text}, s);
         reply_bulk_str(r, fields[i].name);
@@ -122,8 +140,10 @@ void acl_user_reply_getuser(const struct acl_user *user, struct reply *r)
 {
     const char *flags[FLAGS_MAX];
     const uint32_t n_flags = user_flag_names(user, flags);
+    const uint32_t n_fields = 3u + user_has_database_rules(user);
+    const struct acl_limits limits = user->limits;
 
-    reply_map(r, 6);
+    reply_map(r, 3 + n_fields + (limits.clients != 0) + (limits.commands_per_second != 0));
     reply_bulk_str(r, "flags");
     reply_set(r, n_flags);
     for (uint32_t i = 0; i < n_flags; i++)
@@ -135,11 +155,14 @@ void acl_user_reply_getuser(const struct acl_user *user, struct reply *r)
         hex_encode(r->out, (struct bytes){user->passwords[i], ACL_HASH_BYTES});
         reply_bulk_end(r);
     }
-    reply_selector(r, &user->selectors[0]);
+    reply_selector(r, &user->selectors[0], n_fields);
     reply_bulk_str(r, "selectors");
     reply_array(r, user->n_selectors - 1);
     for (uint32_t i = 1; i < user->n_selectors; i++) {
-        reply_map(r, 3);
-        reply_selector(r, &user->selectors[i]);
+        reply_map(r, n_fields);
+        reply_selector(r, &user->selectors[i], n_fields);
     }
+    if (limits.clients != 0) reply_map_field_uint(r, "max-clients", limits.clients);
+    if (limits.commands_per_second != 0)
+        reply_map_field_uint(r, "max-rate", limits.commands_per_second);
 }

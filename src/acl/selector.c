@@ -1,8 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Parses the rules about commands, keys and channels, and compiles them. See
+/* Parses the rules about commands, databases, keys and channels, and compiles them. See
  * selector.h. */
 #include "acl/selector.h"
 
+#include <stdio.h>
+
+#include "base/text.h"
 #include "data/category.h"
 
 static struct bytes skip_leading_bytes(struct bytes text, size_t n)
@@ -65,6 +68,41 @@ const char *selector_key_rule_prefix(const struct acl_selector *s, const struct 
     /* Write a plain "*" pattern as "%RW~*", because "~*" would also remove the selector's other
      * patterns and refuse later ones. */
     return !s->keys.matches_all && bytes_equal(p->text, BYTES_OF("*")) ? "%RW~" : "~";
+}
+
+/* ---- Database rules ---- */
+
+/* Applies "db=1,2", which replaces the selector's databases. `list` is the text after "=".
+ * A stored rule always denies a database, so that acl_encoded_user_has_limits() finds it. */
+static enum rule_error apply_database_rule(struct acl_selector *s, struct bytes list,
+                                           bool is_stored)
+{
+    uint32_t allowed = 0;
+
+    if (list.len == 0 || list.at[list.len - 1] == ',') return RULE_BAD_DATABASE_LIST;
+    while (list.len > 0) {
+        struct bytes item = list;
+        int64_t n;
+        if (!bytes_pop_until(&list, ',', &item)) list.len = 0;
+        if (!parse_i64(item, &n)) return RULE_BAD_DATABASE_LIST;
+        if (n < 0 || n >= N_DATABASES) return RULE_DATABASE_RANGE;
+        allowed |= 1u << n;
+    }
+    if (is_stored && allowed == ACL_ALL_DATABASES.bits) return RULE_SYNTAX;
+    s->denied_databases = (uint16_t)~allowed;
+    return RULE_OK;
+}
+
+struct bytes selector_database_rule(const struct acl_selector *s, char text[DATABASE_RULE_MAX])
+{
+    size_t len = 0;
+
+    if (s->denied_databases == 0) return BYTES_OF("alldbs");
+    for (unsigned n = 0; n < N_DATABASES; n++)
+        if (selector_covers(s, acl_database((uint8_t)n)))
+            len += (size_t)snprintf(text + len, DATABASE_RULE_MAX - len, "%s%u",
+                                    len == 0 ? "db=" : ",", n);
+    return len > 0 ? (struct bytes){(const uint8_t *)text, len} : BYTES_OF("resetdbs");
 }
 
 /* ---- Command rules ---- */
@@ -174,6 +212,7 @@ enum rule_error selector_apply_rule(struct acl_selector *s, struct mem *mem, str
                                     bool is_stored)
 {
     const uint8_t first = rule.len > 0 ? rule.at[0] : 0;
+    struct bytes list;
 
     if (rule.len > ACL_RULE_BYTES_MAX) return RULE_TOO_LONG;
     if (bytes_equal_nocase(rule, "allkeys") || bytes_equal_nocase(rule, "~*"))
@@ -188,6 +227,12 @@ enum rule_error selector_apply_rule(struct acl_selector *s, struct mem *mem, str
         reset_command_rules(s, mem, true);
     else if (bytes_equal_nocase(rule, "nocommands") || bytes_equal_nocase(rule, "-@all"))
         reset_command_rules(s, mem, false);
+    else if (!is_stored && bytes_equal_nocase(rule, "alldbs"))
+        s->denied_databases = 0;
+    else if (bytes_equal_nocase(rule, "resetdbs"))
+        s->denied_databases = ACL_ALL_DATABASES.bits;
+    else if (acl_split_value_rule(rule, "db=", &list))
+        return apply_database_rule(s, list, is_stored);
     else if (first == '~' || first == '%')
         return apply_key_rule(s, mem, rule, is_stored);
     else if (first == '&' && s->channels.matches_all)
@@ -207,6 +252,7 @@ void selector_clear(struct acl_selector *s, struct mem *mem)
     pattern_set_clear(&s->keys, mem);
     pattern_set_clear(&s->channels, mem);
     reset_command_rules(s, mem, false);
+    s->denied_databases = 0;
 }
 
 uint32_t selector_count_rules(const struct acl_selector *s)
@@ -271,11 +317,13 @@ bool selector_compile(struct acl_selector *s, struct mem *mem)
         const struct command *c = command_by_id((enum command_id)id);
         const bool allowed = (v.sign[id] != 0 ? v.sign[id] == '+' : s->starts_from_all) ||
                              (c->flags & CF_NOAUTH) != 0;
-        s->grants[id] = allowed ? selector_grant_flags(c) : 0;
+        s->grants[id] = !allowed                   ? 0
+                        : s->denied_databases != 0 ? GRANT_COMMAND
+                                                   : selector_grant_flags(c);
         all_commands = all_commands && allowed;
     }
     pattern_set_build_index(&s->keys, mem);
     pattern_set_build_index(&s->channels, mem);
-    return all_commands && s->channels.matches_all &&
+    return all_commands && s->denied_databases == 0 && s->channels.matches_all &&
            pattern_set_matches_all(&s->keys, ACL_READ | ACL_WRITE);
 }

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A selector is one set of permissions: commands, key patterns and channel patterns. A
- * command is permitted if a single selector permits the command and all its keys and
+/* A selector is one set of permissions: commands, databases, key patterns and channel patterns. A
+ * command is permitted if a single selector permits the command and all its databases, keys and
  * channels. Only this module uses this header.
  *
  * A selector keeps its command rules as text, such as "+@read" and "-keys", and the last
@@ -20,6 +20,9 @@ enum rule_error {
     RULE_SUBCOMMAND_ARGUMENT,
     RULE_NO_SUCH_PASSWORD,
     RULE_BAD_HASH,
+    RULE_BAD_DATABASE_LIST,
+    RULE_DATABASE_RANGE,
+    RULE_BAD_LIMIT,
     RULE_TOO_LONG,
     RULE_TOO_MANY,
     RULE_TOO_MANY_PASSWORDS,
@@ -42,7 +45,8 @@ enum {
 
 struct acl_selector {
     struct pattern_set keys, channels;
-    bool starts_from_all; /* The command rules start from +@all and not from -@all. */
+    bool starts_from_all;      /* The command rules start from +@all and not from -@all. */
+    uint16_t denied_databases; /* Bit n is set if the selector does not apply to database n. */
     struct command_rule *rules;
     uint32_t n_rules;
     uint8_t grants[COMMAND_END];
@@ -57,7 +61,23 @@ static inline uint8_t acl_lowercase_char(uint8_t c)
 /* Returns whether the text contains white space or a zero byte. */
 bool acl_has_space_or_nul(struct bytes text);
 
-/* Applies one rule about commands, keys or channels. A zeroed selector permits nothing.
+/* Returns whether the rule is `name`, which ends in "=", followed by a value. Sets *value. */
+static inline bool acl_split_value_rule(struct bytes rule, const char *name, struct bytes *value)
+{
+    const size_t len = strlen(name);
+
+    if (rule.len < len || !bytes_equal_nocase((struct bytes){rule.at, len}, name)) return false;
+    *value = (struct bytes){rule.at + len, rule.len - len};
+    return true;
+}
+
+/* Returns whether the selector applies to every database of the set. */
+static inline bool selector_covers(const struct acl_selector *s, struct acl_databases databases)
+{
+    return (s->denied_databases & databases.bits) == 0;
+}
+
+/* Applies one rule about commands, databases, keys or channels. A zeroed selector permits nothing.
  *
  * A `is_stored` rule comes from acl_user_encode(). It repeats no earlier rule, and it may
  * name a command that only a later version has. */
@@ -73,6 +93,10 @@ uint32_t selector_count_rules(const struct acl_selector *s);
 /* Returns the text before key pattern `p` in its rule: "~", "%R~", "%W~" or "%RW~". */
 const char *selector_key_rule_prefix(const struct acl_selector *s, const struct acl_pattern *p);
 
+enum { DATABASE_RULE_MAX = 48 };
+/* Writes the selector's database rule, such as "db=1,2", into `text` and returns the rule. */
+struct bytes selector_database_rule(const struct acl_selector *s, char text[DATABASE_RULE_MAX]);
+
 /* Returns the entry of `grants` for a command that the selector permits (check.c). */
 uint8_t selector_grant_flags(const struct command *c);
 /* Returns whether `c` is NULL or the selector permits `c` with some first argument. */
@@ -86,5 +110,7 @@ void user_add_password(struct acl_user *user, const uint8_t hash[ACL_HASH_BYTES]
 struct acl_selector *user_add_selector(struct acl_user *user);
 /* Returns the sum of selector_count_rules() over the user's selectors. */
 uint32_t user_count_rules(const struct acl_user *user);
+/* Returns whether a selector of the user lacks access to a database. */
+bool user_has_database_rules(const struct acl_user *user);
 /* Compiles all selectors and sets user->unrestricted. */
 void user_compile(struct acl_user *user);

@@ -9,6 +9,7 @@
 
 #include "acl/selector.h"
 #include "base/hex.h"
+#include "base/text.h"
 #include "resp/parse.h"
 
 /* An error text quotes at most this many bytes of a rule. */
@@ -64,6 +65,13 @@ uint32_t user_count_rules(const struct acl_user *user)
     for (uint32_t i = 0; i < user->n_selectors; i++)
         n += selector_count_rules(&user->selectors[i]);
     return n;
+}
+
+bool user_has_database_rules(const struct acl_user *user)
+{
+    for (uint32_t i = 0; i < user->n_selectors; i++)
+        if (user->selectors[i].denied_databases != 0) return true;
+    return false;
 }
 
 void user_compile(struct acl_user *user)
@@ -199,10 +207,25 @@ static bool ends_selector(struct bytes rule)
     return rule.len > 0 && rule.at[rule.len - 1] == ')';
 }
 
+static enum rule_error set_limit(uint32_t *limit, struct bytes value)
+{
+    int64_t n;
+
+    if (!parse_i64(value, &n) || n < 0 || n > ACL_LIMIT_MAX) return RULE_BAD_LIMIT;
+    *limit = (uint32_t)n;
+    return RULE_OK;
+}
+
 static enum rule_error apply_user_rule(struct acl_user *user, struct bytes rule,
                                        uint32_t *rules_left)
 {
+    struct bytes value;
+
     if (rule.len == 0) return RULE_OK;
+    if (acl_split_value_rule(rule, "max-clients=", &value))
+        return set_limit(&user->limits.clients, value);
+    if (acl_split_value_rule(rule, "max-rate=", &value))
+        return set_limit(&user->limits.commands_per_second, value);
     if (is_password_rule_prefix(rule.at[0])) return apply_password_rule(user, rule);
     if (rule.at[0] == '(') return apply_selector_rule(user, rule, rules_left);
 
@@ -219,6 +242,7 @@ static enum rule_error apply_user_rule(struct acl_user *user, struct bytes rule,
         truncate_selectors(user, 1);
     } else if (bytes_equal_nocase(rule, "reset")) {
         user->enabled = user->nopass = user->skip_sanitize = false;
+        user->limits = (struct acl_limits){0};
         resize_passwords(user, 0);
         truncate_selectors(user, 1);
         selector_clear(&user->selectors[0], user->mem);
@@ -261,7 +285,12 @@ static void append_error_reason(struct buf *out, enum rule_error error)
 {
     switch (error) {
     case RULE_OK: check(false); break;
-    case RULE_SYNTAX: buf_putf(out, "Syntax error"); break;
+    case RULE_SYNTAX:
+    case RULE_BAD_DATABASE_LIST: buf_putf(out, "Syntax error"); break;
+    case RULE_DATABASE_RANGE: buf_putf(out, "The provided database ID is out of range"); break;
+    case RULE_BAD_LIMIT:
+        buf_putf(out, "the limit must be a number of at most %d, or 0 for no limit", ACL_LIMIT_MAX);
+        break;
     case RULE_UNKNOWN_NAME: buf_putf(out, "Unknown command or category name in ACL"); break;
     case RULE_AFTER_ALL_KEYS: append_pattern_after_all_error(out, "keys", "patterns"); break;
     case RULE_AFTER_ALL_CHANNELS:

@@ -22,7 +22,13 @@ enum {
     /* Maximum number of rules in one call of acl_user_apply_rules(), and of patterns and command
      * rules in one user. */
     ACL_RULES_MAX = 2048,
-    ACL_USER_BYTES_MAX = 64 * 1024, /* Maximum size of acl_user_encode()'s result. */
+    ACL_USER_BYTES_MAX = 64 * 1024,     /* Maximum size of acl_user_encode()'s result. */
+    ACL_LIMIT_MAX = 1000 * 1000 * 1000, /* The highest value of max-clients and max-rate. */
+};
+
+/* The rules max-clients and max-rate, which each server enforces by itself. 0 means unlimited. */
+struct acl_limits {
+    uint32_t clients, commands_per_second;
 };
 
 struct acl_selector;
@@ -31,10 +37,11 @@ struct acl_user {
     struct bytes name; /* Owned by the user, and followed by a zero byte. */
     bool enabled;
     bool nopass; /* Every password is accepted. */
-    /* The user may run all commands on all keys and channels, so no check can fail. */
+    /* The user may run all commands on all databases, keys and channels, so no check can fail. */
     bool unrestricted;
     /* The flag skip-sanitize-payload. It has no effect: RESTORE always checks its input. */
     bool skip_sanitize;
+    struct acl_limits limits;
     uint32_t n_passwords;
     uint8_t (*passwords)[ACL_HASH_BYTES]; /* The hashes, oldest first. */
     uint32_t n_selectors;                 /* At least 1. */
@@ -66,6 +73,8 @@ void acl_user_reply_getuser(const struct acl_user *user, struct reply *r);
 /* Appends everything about the user except the name, in the stored format
  * (docs/internals/disk-format.md). Passwords are stored only as hashes. */
 void acl_user_encode(const struct acl_user *user, struct buf *out);
+/* Returns whether an encoded user has limits or database rules, which need feature level 6. */
+bool acl_encoded_user_has_limits(struct bytes encoded);
 /* Returns the user that acl_user_encode() wrote, or NULL if `encoded` is malformed. */
 struct acl_user *acl_user_decode(struct mem *mem, struct bytes name, struct bytes encoded);
 

@@ -26,8 +26,9 @@ static bool may_run_reader(const struct acl_user *user, enum command_id reader,
 {
     for (uint32_t i = 0; i < user->n_selectors; i++) {
         const struct acl_selector *s = &user->selectors[i];
-        if (s->grants[reader] != 0 && (key != NULL ? pattern_set_matches(&s->keys, *key, ACL_READ)
-                                                   : pattern_set_matches_all(&s->keys, ACL_READ)))
+        if (s->grants[reader] != 0 && s->denied_databases == 0 &&
+            (key != NULL ? pattern_set_matches(&s->keys, *key, ACL_READ)
+                         : pattern_set_matches_all(&s->keys, ACL_READ)))
             return true;
     }
     return false;
@@ -37,7 +38,7 @@ static bool may_run_reader(const struct acl_user *user, enum command_id reader,
 static enum viewer_level level_for_key(const struct acl_user *user, const struct command *via,
                                        const struct bytes *key, uint32_t types)
 {
-    if (key != NULL ? !acl_key_allowed(user, via, *key, ACL_READ)
+    if (key != NULL ? !acl_key_allowed(user, ACL_ALL_DATABASES, via, *key, ACL_READ)
                     : !acl_all_keys_allowed(user, via, ACL_READ))
         return SEES_NOTHING;
     for (size_t i = 0; i < N_READERS; i++)

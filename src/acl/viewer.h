@@ -3,7 +3,8 @@
  *
  * The user sees a key's name if one selector permits the report's command `via` and may read the
  * key. `via` may be NULL for any selector. A key pattern alone does not reveal values: the user
- * must also be able to read the key's whole value, with GET, HGETALL or the like. */
+ * must also be able to read the key's whole value, with GET, HGETALL or the like. Reports
+ * do not record the database of a key, so only selectors that allow all databases count. */
 #pragma once
 
 #include "acl/check.h"

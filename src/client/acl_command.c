@@ -121,8 +121,8 @@ static bool reads_change_feed(const struct server *s, const struct command *c,
     return at != 0 && feed_name_is_live(&s->meta, args[at]);
 }
 
-static void acl_dryrun_command(const struct server *s, struct reply *r, const struct bytes *args,
-                               uint32_t n_args)
+static void acl_dryrun_command(const struct server *s, uint8_t database, struct reply *r,
+                               const struct bytes *args, uint32_t n_args)
 {
     const struct acl_user *user = users_find(s, args[2]);
     const struct bytes *call = args + 3;
@@ -138,11 +138,15 @@ static void acl_dryrun_command(const struct server *s, struct reply *r, const st
     } else if (!command_arity_ok(c, n_call)) {
         reply_errorf(r, error_by_code(ERROR_ARITY)->text, c->name);
     } else if (reads_change_feed(s, c, call, n_call)
-                   ? acl_check_feed(user, c, call, n_call, &denial)
-                   : users_check_permission(s, user, c, call, n_call, &denial)) {
+                   ? users_check_feed(s, user, c, call, n_call, &denial)
+                   : users_check_permission(s, user, acl_database(database), c, call, n_call,
+                                            &denial)) {
         reply_ok(r);
     } else {
         struct buf text = buf_new(s->mem);
+        /* Valkey shows the command as it was typed. */
+        if (denial.reason == ACL_DENIED_DATABASE && bytes_equal_str(denial.object, c->name))
+            denial.object = call[0];
         acl_format_denial(user, c, &denial, true, &text);
         reply_bulk(r, buf_bytes(&text));
         buf_free(&text);

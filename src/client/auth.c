@@ -17,10 +17,12 @@ enum { HASH_PREFIX_BYTES = 4 };
 
 /* ---- the user of a connection ---- */
 
-static void set_client_user(struct server *s, struct client *c, const struct acl_user *user)
+static void set_client_user(struct server *s, struct client *c, const struct acl_user *user,
+                            struct user_usage *usage)
 {
     c->client_ctx.user = user;
     c->client_ctx.is_restricted = !user->unrestricted;
+    user_limits_attach(s, c, c->client_ctx.authenticated && !c->is_admin_socket ? usage : NULL);
     permission_on_user_change(s, c);
 }
 
@@ -30,7 +32,7 @@ static void log_in(struct server *s, struct client *c, const struct user_entry *
     c->login.method = c->is_admin_socket ? LOGIN_ADMIN_SOCKET : method;
     c->login.user_created = entry->created;
     c->client_ctx.authenticated = c->login.method != LOGIN_NONE;
-    set_client_user(s, c, c->is_admin_socket ? s->users->admin : entry->user);
+    set_client_user(s, c, c->is_admin_socket ? s->users->admin : entry->user, entry->usage);
 }
 
 /* Returns whether the client may log in as a user without a password. */
@@ -72,7 +74,7 @@ static void close_deleted_user_client(struct server *s, struct client *c)
     } else {
         client_close_async(s, c, "its user was deleted");
     }
-    set_client_user(s, c, s->users->nobody);
+    set_client_user(s, c, s->users->nobody, NULL);
 }
 
 void auth_update_clients(struct server *s)
@@ -87,7 +89,7 @@ void auth_update_clients(struct server *s)
         else if (entry == NULL || entry->created != c->login.user_created)
             close_deleted_user_client(s, c);
         else if (entry->user != c->client_ctx.user)
-            set_client_user(s, c, entry->user);
+            set_client_user(s, c, entry->user, entry->usage);
     }
 }
 
@@ -106,7 +108,7 @@ void auth_append_client_fields(const struct client *c, const struct client *view
     /* Even a part of a hash helps to guess a password, so another client sees the prefix only if
      * that client may read complete hashes. */
     if (c->login.method == LOGIN_PASSWORD && viewer != NULL &&
-        (viewer == c || acl_check_command(viewer->client_ctx.user,
+        (viewer == c || acl_check_command(viewer->client_ctx.user, ACL_ANY_DATABASE,
                                           command_by_id(COMMAND_ACL_GETUSER), getuser, 3, &denial)))
         hex_encode(out, (struct bytes){c->login.password_hash, HASH_PREFIX_BYTES});
 }
@@ -160,7 +162,9 @@ static bool authenticate(struct server *s, struct client *c, struct bytes name,
                                  "or log in as the user default");
         return false;
     }
-    audit_login(s, name, c->client_ctx.address, "password", entry != NULL);
+    const bool is_refused = entry != NULL && user_limits_refuse_login(s, c, entry, command);
+    audit_login(s, name, c->client_ctx.address, "password", entry != NULL && !is_refused);
+    if (is_refused) return false;
     if (entry == NULL) {
         report_auth_failure(s, c, password_loggable_name(s, name), command,
                             password_failure_text(s, name));

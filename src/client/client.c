@@ -112,6 +112,7 @@ static void client_remove(struct server *s, struct client *c)
     *(c->next != NULL ? &c->next->prev : &s->client->last) = c->prev;
     s->client->n--;
     over_maxclients_remove(s, c);
+    user_limits_attach(s, c, NULL);
     if (s->client->shared_input_client == c) s->client->shared_input_client = NULL;
 
     if (c->exec_steps != NULL) exec_steps_free(s, c);
@@ -531,6 +532,17 @@ static inline bool delay_command_if_needed(struct server *s, struct client *c,
     return true;
 }
 
+/* Applies maxclients and the limits of the client's user. Returns false if the command must wait,
+ * or has been refused and the connection closes. */
+static NOT_INLINED bool admit_command(struct server *s, struct client *c,
+                                      const struct command *command)
+{
+    if (c->is_over_maxclients && over_maxclients_refuse_command(s, c, command)) return false;
+    c->may_have_limits = c->is_over_maxclients || user_limits_apply(c);
+    /* A command that is parsed again after a lookup has been admitted before. */
+    return c->lookup_state != LOOKUP_NONE || user_limits_admit(s, c, command);
+}
+
 static void refuse_while_awaiting_cluster(struct server *s, struct client_ctx *c)
 {
     if (c->authenticated)
@@ -575,7 +587,8 @@ static size_t run_commands(struct server *s, struct client *c, struct bytes inpu
             c->client_ctx.is_backpressured = exceeds_backpressure_limits(s, c, 2);
             continue;
         }
-        if (delay_command_if_needed(s, c, command, parsed.args, parsed.n_args)) {
+        if (delay_command_if_needed(s, c, command, parsed.args, parsed.n_args) ||
+            (UNLIKELY(c->may_have_limits) && !admit_command(s, c, command))) {
             /* The delayed command keeps the memory that was granted for its input (input_grant.h,
              * I5). */
             c->next_command_bytes = parsed.used;
@@ -583,8 +596,6 @@ static size_t run_commands(struct server *s, struct client *c, struct bytes inpu
             return at;
         }
         at += parsed.used;
-        if (UNLIKELY(c->is_over_maxclients) && over_maxclients_refuse_command(s, c, command))
-            return at;
         if (s->route->borrowed_block != NULL) {
             s->route->borrowed_offset = (size_t)(rest.at - s->route->borrowed_block->bytes.at);
             calls_save_args(s, command, parsed.args, parsed.n_args, parsed.used);
@@ -774,6 +785,7 @@ static void pause_or_resume_reading(struct server *s, struct client *c)
 void clients_run_periodic_checks(struct server *s)
 {
     connection_limits_run_periodic_check(s);
+    user_limits_run_periodic_check(s);
     subscribers_check_partition(s);
     calls_sample_rates(s);
     buffers_run_periodic_check(s);
@@ -865,6 +877,15 @@ void clients_resume(struct server *s, enum command_delay delay)
     }
 }
 
+static NOT_INLINED void continue_timed_delays(struct server *s)
+{
+    struct clients *all = s->client;
+
+    if (all->pause != PAUSE_NONE) client_pause_on_iteration(s);
+    user_limits_on_iteration(s);
+    all->has_timed_delays = all->pause != PAUSE_NONE || all->slowed_users.first != NULL;
+}
+
 bool clients_end_iteration(struct server *s)
 {
     const uint32_t n_dirty = s->n_dirty;
@@ -878,7 +899,7 @@ bool clients_end_iteration(struct server *s)
     reports_on_iteration(s);
     tasks_on_iteration(s);
     wide_reads_end_iteration(s);
-    if (UNLIKELY(s->client->pause != PAUSE_NONE)) client_pause_on_iteration(s);
+    if (UNLIKELY(s->client->has_timed_delays)) continue_timed_delays(s);
     backups_on_iteration(s);
     calls_end_iteration(s);
     tracking_end_iteration(s);

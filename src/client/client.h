@@ -24,6 +24,7 @@
 #include "client/fanout_pacing.h"
 #include "client/input_grant.h"
 #include "client/large_command.h"
+#include "client/user_limits.h"
 #include "client/wide_reads.h"
 #include "pubsub/pubsub.h"
 #include "resp/parse.h"
@@ -57,12 +58,13 @@ struct client_replconf {
     enum { SYNC_FILTER_NONE = 0, SYNC_FILTER_FUNCTIONS, SYNC_FILTER_UNKNOWN } filter;
 };
 
-/* What a client's next command waits for, until clients_resume() is called. */
+/* What a client's next command waits for, until it is resumed. */
 enum command_delay {
     DELAY_NONE = 0,
     DELAY_KEY_SERVICE, /* This server has not started to serve keys yet. */
     DELAY_PAUSE,       /* CLIENT PAUSE is in force. */
     DELAY_THROTTLE,    /* A write to several shards waits for memory. */
+    DELAY_RATE,        /* The client's user has reached its max-rate. */
 };
 
 struct client {
@@ -82,6 +84,9 @@ struct client {
     /* The connection exceeds maxclients, and is accepted only for administrative commands
      * (see clients.over_maxclients). */
     bool is_over_maxclients;
+    /* Each command must pass admit_command() in client.c, which clears this flag once no limit
+     * applies. Other clients thus pay for only one test. */
+    bool may_have_limits;
     /* Why the connection is being dropped, for the log. Valid if `close_asap` is set. */
     const char *close_reason;
     /* The size of the next command as far as it is known, if the command has not started. */
@@ -153,6 +158,7 @@ struct client {
     struct client_wide_reads wide_reads;
     struct client_login login;
     struct client_replconf replconf;
+    struct client_user_limits user_limits;
     struct client *next, *prev; /* The list of all clients, oldest first. */
 };
 
@@ -211,6 +217,10 @@ struct clients {
     struct wide_reads wide_reads;
     struct admin_tunnel *tunnels;
     uint32_t n_tunnels;
+    struct dlist slowed_users; /* Each struct user_usage that has clients with DELAY_RATE. */
+    /* The connections that their user's max-clients has not admitted (user_limits.h). */
+    uint32_t n_over_user_limit;
+    bool has_timed_delays; /* There may be a pause or a slowed user. */
     enum pause_mode pause;
     struct instant pause_until;
     enum stop_cause stop_cause; /* Why the server is stopping. See shutdown.c. */

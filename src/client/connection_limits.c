@@ -93,7 +93,7 @@ static void mark_over_maxclients(struct server *s, struct client *c)
                 longest_idle = s->client->over_maxclients[i];
         refuse_over_maxclients(s, longest_idle);
     }
-    c->is_over_maxclients = true;
+    c->is_over_maxclients = c->may_have_limits = true;
     s->client->over_maxclients[s->client->n_over_maxclients++] = c;
 }
 

@@ -13,6 +13,7 @@
 #include "base/text.h"
 #include "client/exec_order.h"
 #include "client/multi.h"
+#include "data/keys/database.h"
 #include "route/request/authorize.h"
 #include "route/request/cutover.h"
 #include "script/cache.h"
@@ -296,15 +297,22 @@ static void authorize_step(struct server *s, struct client *c)
 {
     struct exec_steps *x = c->exec_steps;
     struct buf why = buf_new(s->mem), error = buf_new(s->mem);
+    uint8_t database = c->client_ctx.database;
 
     for (uint32_t i = x->first; i < x->end && !x->stopped; i++) {
         struct exec_command *e = exec_order_at(&x->order, i);
         uint32_t n_args;
         const struct bytes *args = exec_command_decode_args(e, &x->args, &n_args);
         why.len = error.len = 0;
-        if (e->done ||
-            authorize_command(s, &c->client_ctx, ACL_LOG_MULTI, e->command, args, n_args, &why))
+        if (e->done) continue;
+        if (authorize_command(s, &c->client_ctx, database, ACL_LOG_MULTI, e->command, args, n_args,
+                              &why)) {
+            uint8_t selected;
+            if (e->command->id == COMMAND_SELECT &&
+                database_parse_number(args[1], &selected) == ERROR_NONE)
+                database = selected;
             continue;
+        }
         reply_errorf(&(struct reply){&error, 2},
                      "NOPERM ACLs rules changed between the moment the transaction was "
                      "accumulated and the EXEC call. This command is no longer allowed for "

@@ -68,7 +68,8 @@ static bool is_command_denied(const struct client *c, const struct command *comm
     struct acl_denial denial;
 
     return c->client_ctx.is_restricted &&
-           !acl_check_command(c->client_ctx.user, command, args, n_args, &denial) &&
+           !acl_check_command(c->client_ctx.user, ACL_ANY_DATABASE, command, args, n_args,
+                              &denial) &&
            denial.reason == ACL_DENIED_COMMAND;
 }
 

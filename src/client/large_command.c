@@ -65,7 +65,8 @@ bool large_command_prepare(struct server *s, struct client *c, const struct comm
         (has_keys && !route_keys(&s->meta, client_database(c), p, command, n_args, n_max)))
         return false;
     if (c->client_ctx.is_restricted &&
-        !acl_continue_check(c->client_ctx.user, command, args, n_args, &p->acl, n_max))
+        !acl_continue_check(c->client_ctx.user, acl_database(client_database(c)), command, args,
+                            n_args, &p->acl, n_max))
         return false;
     s->route->large_command = &p->results;
     return true;

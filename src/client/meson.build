@@ -29,6 +29,7 @@ core_sources += files(
     'connection_limits.c',
     'unknown_command.c',
     'user_commands.c',
+    'user_limits.c',
     'wait.c',
     'watch.c',
     'wide_reads.c',

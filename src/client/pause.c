@@ -121,6 +121,7 @@ static void start_client_pause(struct server *s, struct client *c, enum pause_mo
     const uint64_t until_ns = s->now.ns + (uint64_t)ms * NS_PER_MS;
 
     if (mode > all->pause) all->pause = mode;
+    all->has_timed_delays = true;
     if (until_ns > all->pause_until.ns) all->pause_until.ns = until_ns;
     for (struct client *other = all->first; other != NULL; other = other->next)
         other->commands_before_pause = other->client_ctx.commands_total;

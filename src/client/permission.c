@@ -20,8 +20,9 @@ void permission_reply_denied(struct server *s, struct client *c, const struct co
     struct buf text = buf_new(s->mem);
 
     buf_putf(&text, "%sNOPERM ", ends_multi ? "EXECABORT Transaction discarded because of: " : "");
-    check(!authorize_command(s, &c->client_ctx, c->in_multi ? ACL_LOG_MULTI : ACL_LOG_TOPLEVEL,
-                             command, args, n_args, &text));
+    check(!authorize_command(s, &c->client_ctx, client_database(c),
+                             c->in_multi ? ACL_LOG_MULTI : ACL_LOG_TOPLEVEL, command, args, n_args,
+                             &text));
     buf_put_u8(&text, 0);
     client_reply_error(s, &c->client_ctx, (const char *)text.at);
     buf_free(&text);
@@ -51,7 +52,7 @@ static bool is_monitor(const struct server *s, const struct client_ctx *c)
 
 static bool may_monitor(struct server *s, const struct client_ctx *c)
 {
-    return authorize_command(s, c, ACL_LOG_TOPLEVEL, command_by_id(COMMAND_MONITOR),
+    return authorize_command(s, c, c->database, ACL_LOG_TOPLEVEL, command_by_id(COMMAND_MONITOR),
                              &BYTES_OF("MONITOR"), 1, NULL);
 }
 
@@ -130,10 +131,10 @@ static bool is_acl_log_entry_visible(const struct client_ctx *c, const struct ac
 static void reply_acl_log_entry(const struct server *s, const struct acl_log_entry *e,
                                 struct viewer viewer, struct reply *r)
 {
-    static const char *const reasons[] = {[ACL_LOG_COMMAND] = "command",
-                                          [ACL_LOG_KEY] = "key",
-                                          [ACL_LOG_CHANNEL] = "channel",
-                                          [ACL_LOG_AUTH] = "auth"};
+    static const char *const reasons[] = {
+        [ACL_LOG_COMMAND] = "command", [ACL_LOG_KEY] = "key",
+        [ACL_LOG_CHANNEL] = "channel", [ACL_LOG_DATABASE] = "database",
+        [ACL_LOG_AUTH] = "auth",       [ACL_LOG_MAX_CLIENTS] = "max-clients"};
     static const char *const contexts[] = {"toplevel", "multi", "lua"};
     const int64_t age_ms = s->wall.ms > e->updated.ms ? s->wall.ms - e->updated.ms : 0;
 

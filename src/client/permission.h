@@ -23,7 +23,8 @@ static inline bool permission_is_denied(const struct server *s, const struct cli
            command_arity_ok(command, n_args) && !(c->large != NULL && c->large->acl.is_permitted) &&
            !(c->client_ctx.is_importing &&
              (command->id == COMMAND_MULTI || command->id == COMMAND_EXEC)) &&
-           !users_check_permission(s, c->client_ctx.user, command, args, n_args, &denial);
+           !users_check_permission(s, c->client_ctx.user, acl_database(client_database(c)), command,
+                                   args, n_args, &denial);
 }
 
 /* Logs the denial of a command for which permission_is_denied() is true, and replies. A client

@@ -155,8 +155,8 @@ static bool sync_step(struct server *s, struct task *t)
     struct client *c = client_of_ctx(t->reply->client_ctx);
 
     if (!c->client_ctx.authenticated ||
-        !authorize_command(s, &c->client_ctx, ACL_LOG_TOPLEVEL, command_by_id(COMMAND_SYNC),
-                           &BYTES_OF("SYNC"), 1, NULL))
+        !authorize_command(s, &c->client_ctx, c->client_ctx.database, ACL_LOG_TOPLEVEL,
+                           command_by_id(COMMAND_SYNC), &BYTES_OF("SYNC"), 1, NULL))
         return fail_sync(s, sync, "NOPERM this user may no longer run SYNC",
                          "its user may no longer run SYNC");
     if (c->client_ctx.pending_reply_bytes >= UNSENT_BYTES_MAX) {

@@ -14,12 +14,14 @@
 struct server;
 struct client_ctx;
 
-/* The first three values equal those of acl_denial.reason (acl/check.h). */
+/* The first four values equal those of acl_denial.reason (acl/check.h). */
 enum acl_log_reason {
     ACL_LOG_COMMAND = 1,
     ACL_LOG_KEY,
     ACL_LOG_CHANNEL,
+    ACL_LOG_DATABASE,
     ACL_LOG_AUTH,
+    ACL_LOG_MAX_CLIENTS,
     ACL_LOG_REASON_END
 };
 

@@ -22,6 +22,18 @@ static bool is_password_rule(struct bytes word)
     return word.len > 1 && is_byte_in_set(word.at[0], "><#!");
 }
 
+/* Returns whether `word` is an ACL rule that consists of a name and numbers, such as db=1,2. */
+static bool is_numeric_rule(struct bytes word)
+{
+    static const char *const names[] = {"db", "max-clients", "max-rate", NULL};
+    struct bytes name;
+
+    if (!bytes_pop_until(&word, '=', &name) || !bytes_is_one_of(name, names)) return false;
+    for (size_t i = 0; i < word.len; i++)
+        if (!is_byte_in_set(word.at[i], "0123456789,")) return false;
+    return true;
+}
+
 /* Returns whether `word` is one ACL rule that grants or revokes something. */
 static bool is_permission_rule(struct bytes word)
 {
@@ -34,6 +46,8 @@ static bool is_permission_rule(struct bytes word)
                                            "resetkeys",
                                            "allchannels",
                                            "resetchannels",
+                                           "alldbs",
+                                           "resetdbs",
                                            "allcommands",
                                            "nocommands",
                                            "clearselectors",
@@ -43,7 +57,8 @@ static bool is_permission_rule(struct bytes word)
 
     if (word.len > 0 && word.at[0] == '(') word = (struct bytes){word.at + 1, word.len - 1};
     if (word.len > 0 && word.at[word.len - 1] == ')') word.len--;
-    if (word.len == 0 || is_byte_in_set(word.at[0], "~%&") || bytes_is_one_of(word, keywords))
+    if (word.len == 0 || is_byte_in_set(word.at[0], "~%&") || bytes_is_one_of(word, keywords) ||
+        is_numeric_rule(word))
         return true;
     /* A generated password can start with + or -, but also has digits or mixed case. */
     bool has_lower = false, has_upper = false;

@@ -97,10 +97,14 @@ static struct acl_user *build_default_user(const struct server *s, struct bytes 
     return current->user;
 }
 
-static bool append_user_entry(struct users *next, struct user_entry entry)
+static bool append_user_entry(const struct server *s, struct users *next, struct user_entry entry)
 {
-    if (entry.user != NULL) next->entries[next->n++] = entry;
-    return entry.user != NULL;
+    if (entry.user == NULL) return false;
+    const struct user_entry *current = users_find_entry(s, entry.user->name);
+
+    entry.usage = current != NULL ? current->usage : mem_alloc_zeroed(s->mem, sizeof *entry.usage);
+    next->entries[next->n++] = entry;
+    return true;
 }
 
 /* Adds a stored user to `next`. An unchanged user is shared with the current set, so that
@@ -111,9 +115,11 @@ static bool append_stored_user(const struct server *s, struct users *next, struc
     const bool is_same = current != NULL && bytes_equal(current->encoded, stored.encoded);
 
     return append_user_entry(
-        next, (struct user_entry){is_same ? current->user
-                                          : acl_user_decode(s->mem, stored.name, stored.encoded),
-                                  stored.created_revision, stored.encoded});
+        s, next,
+        (struct user_entry){.user = is_same ? current->user
+                                            : acl_user_decode(s->mem, stored.name, stored.encoded),
+                            .created = stored.created_revision,
+                            .encoded = stored.encoded});
 }
 
 /* Fills next->entries from next->enforced, or from the initial users if that record is empty.
@@ -132,7 +138,8 @@ static bool build_user_entries(const struct server *s, struct users *next)
     for (struct cursor in = meta_users_cursor(record); ok && meta_users_next(&in, &stored);)
         if (bytes_compare(stored.name, META_USER_DEFAULT) < 0)
             ok = append_stored_user(s, next, stored);
-    ok = ok && append_user_entry(next, (struct user_entry){.user = build_default_user(s, record)});
+    ok = ok &&
+         append_user_entry(s, next, (struct user_entry){.user = build_default_user(s, record)});
     for (struct cursor in = meta_users_cursor(record); ok && meta_users_next(&in, &stored);)
         if (bytes_compare(stored.name, META_USER_DEFAULT) > 0)
             ok = append_stored_user(s, next, stored);
@@ -146,6 +153,7 @@ static void free_user_set(struct mem *mem, struct users *set, const struct users
     for (uint32_t i = 0; i < set->n; i++) {
         struct acl_user *user = set->entries[i].user;
         const struct user_entry *other = search_user_entry(retained, user->name);
+        if (other == NULL) mem_free(mem, set->entries[i].usage, sizeof *set->entries[i].usage);
         if (other == NULL || other->user != user) acl_user_free(user);
     }
     mem_free(mem, set->entries, set->capacity * sizeof *set->entries);

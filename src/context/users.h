@@ -14,8 +14,23 @@ struct acl_user;
 /* CONFIG GET requirepass shows this text, because the server has only hashes. */
 #define USERS_HIDDEN_PASSWORD "(redacted)"
 
+/* What the connections of one user consume on this server (client/user_limits.h). The struct stays
+ * the same when the user's rules change. */
+struct user_usage {
+    uint32_t n_clients;
+    /* The token bucket of max-rate: the commands that count against the rate at `updated_at`, in
+     * billionths of a command. */
+    uint64_t spent;
+    struct instant updated_at;
+    struct dlist waiting; /* The clients that wait for their turn, oldest first. */
+    uint32_t n_waiting;
+    struct dlist_link link; /* In clients.slowed_users, if a client waits. */
+    uint64_t n_rejected, waited_ns;
+};
+
 struct user_entry {
     struct acl_user *user;
+    struct user_usage *usage;
     uint64_t created; /* See struct meta_user. Always 0 for `default`. */
     /* The user's part of users.enforced. Empty for `default`, which is always rebuilt. */
     struct bytes encoded;

@@ -2,6 +2,7 @@
 /* Parses and checks the commands of the change feed. */
 #include "acl/check.h"
 #include "base/text.h"
+#include "context/users_check.h"
 #include "feed/read.h"
 #include "meta/former_shard.h"
 #include "route/request/authorize.h"
@@ -119,8 +120,8 @@ static bool may_run(const struct client_ctx *c, enum command_id id, const char *
     const struct command *command = command_by_id(id);
     struct acl_denial denial;
 
-    return !c->is_restricted ||
-           acl_check_command(c->user, command, args, command_arity_ok(command, 2) ? 2 : 3, &denial);
+    return !c->is_restricted || acl_check_command(c->user, ACL_ANY_DATABASE, command, args,
+                                                  command_arity_ok(command, 2) ? 2 : 3, &denial);
 }
 
 uint8_t feed_denied_catalog_parts(const struct client_ctx *c)
@@ -136,13 +137,13 @@ static enum error_code check_catalog_access(const struct client_ctx *c, enum fee
                                                                  : ERROR_FEED_CATALOG_DENIED;
 }
 
-static bool may_read_keyspace(const struct client_ctx *c, const struct command *command,
-                              struct bytes name, bool is_numbered_db)
+static bool may_read_keyspace(const struct client_ctx *c, struct acl_databases databases,
+                              const struct command *command, struct bytes name, bool is_numbered_db)
 {
     const bool has_prefix = !is_numbered_db && !bytes_equal(name, BYTES_OF("default"));
 
     return !c->is_restricted ||
-           acl_feed_is_unfiltered(c->user, command, has_prefix ? name : BYTES_OF(""));
+           acl_feed_is_unfiltered(c->user, databases, command, has_prefix ? name : BYTES_OF(""));
 }
 
 enum error_code feed_resolve_stream(const struct server *s, const struct client_ctx *c,
@@ -157,8 +158,13 @@ enum error_code feed_resolve_stream(const struct server *s, const struct client_
     if (*shard == NULL && !feed_name_is_logically_resharded(&s->meta, name))
         return feed_name_is_resharded(&s->meta, name) ? ERROR_FEED_RESHARDED : ERROR_FEED_UNKNOWN;
     if (feed_name_is_catalog(name)) return check_catalog_access(c, name->form);
+    const struct acl_databases databases = c->is_restricted ? users_feed_databases(s, text)
+                                                            : ACL_ANY_DATABASE;
+    if (c->is_restricted && !acl_feed_allowed(c->user, databases, command))
+        return ERROR_FEED_DATABASE;
     if (meta_shard_is_dropped(*shard))
-        return may_read_keyspace(c, command, name->keyspace, (*shard)->dropped.is_numbered_db)
+        return may_read_keyspace(c, databases, command, name->keyspace,
+                                 (*shard)->dropped.is_numbered_db)
                    ? ERROR_NONE
                    : ERROR_FEED_RAW_DENIED;
     const struct meta_keyspace *k = meta_keyspace_by_name(&s->meta, name->keyspace);
@@ -166,8 +172,8 @@ enum error_code feed_resolve_stream(const struct server *s, const struct client_
     if (name->form == FEED_RAW && *shard != NULL &&
         !meta_shard_has_capability(&s->meta, *shard, CAPABILITY_RAW_FEED))
         return ERROR_FEED_RAW_MODE;
-    return name->form != FEED_JSON &&
-                   !may_read_keyspace(c, command, name->keyspace, k->policy.is_numbered_db)
+    return name->form != FEED_JSON && !may_read_keyspace(c, databases, command, name->keyspace,
+                                                         k->policy.is_numbered_db)
                ? ERROR_FEED_RAW_DENIED
                : ERROR_NONE;
 }

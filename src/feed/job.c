@@ -240,7 +240,7 @@ static bool bind_job_to_replica(struct server *s, struct feed_job *job)
         s->feed->read_ms[job->group.v % FEED_READ_TIMES] = s->wall.ms;
     }
     if (job->query.caller.len > 0)
-        job->caller = caller_decode_permissions(s, NULL, job->query.caller);
+        job->caller = caller_decode_permissions(s, NULL, 0, job->query.caller);
     if (job->query.caller.len > 0 || job->prefixes.len > 0)
         job->filter = (struct feed_filter){.includes_key = job_includes_key, .ctx = job};
     return true;

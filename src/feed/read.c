@@ -3,6 +3,7 @@
 #include "feed/read.h"
 
 #include "acl/check.h"
+#include "context/users_check.h"
 #include "feed/id.h"
 #include "feed/job.h"
 #include "feed/reshard.h"
@@ -255,9 +256,12 @@ static struct feed_query build_query(struct server *s, struct feed_read *r,
     const struct client_ctx *c = r->task.reply->client_ctx;
     const bool waits = r->block_until.ns > s->now.ns && !r->targets_former_replica;
     const uint64_t left_ns = waits ? r->block_until.ns - s->now.ns : 0;
+    const struct acl_databases databases = c->is_restricted
+                                               ? users_feed_databases(s, current_stream(r).name)
+                                               : ACL_ANY_DATABASE;
     const bool is_filtered = name->form == FEED_JSON && !feed_name_is_catalog(name) &&
                              c->is_restricted &&
-                             !acl_feed_is_unfiltered(c->user, r->command, BYTES_OF(""));
+                             !acl_feed_is_unfiltered(c->user, databases, r->command, BYTES_OF(""));
 
     r->renews = left_ns > WAIT_MS_MAX * NS_PER_MS;
     return (struct feed_query){
@@ -267,7 +271,7 @@ static struct feed_query build_query(struct server *s, struct feed_read *r,
         .count = r->count,
         .wait_ms = r->renews ? WAIT_MS_MAX : (uint32_t)((left_ns + NS_PER_MS - 1) / NS_PER_MS),
         .id = current_stream(r).id,
-        .caller = is_filtered ? caller_encode_key_permissions(s, c, r->command,
+        .caller = is_filtered ? caller_encode_key_permissions(s, c, databases, r->command,
                                                               command_by_id(COMMAND_KEYSPACE_FEED))
                               : BYTES_OF(""),
     };
@@ -448,6 +452,16 @@ static bool reply_from_held_entry(struct server *s, struct feed_read *r)
 
 /* ---- outcomes ---- */
 
+/* Returns whether SWAPDB has moved the current stream into a database that the client may not read
+ * while the query was running. */
+static bool has_lost_database(const struct server *s, const struct feed_read *r)
+{
+    const struct client_ctx *c = r->task.reply->client_ctx;
+
+    return c != NULL && c->is_restricted &&
+           !acl_feed_allowed(c->user, users_feed_databases(s, current_stream(r).name), r->command);
+}
+
 void feed_read_on_outcome(struct server *s, uint64_t serial, const struct feed_outcome *outcome,
                           const struct external_section *external)
 {
@@ -456,6 +470,10 @@ void feed_read_on_outcome(struct server *s, uint64_t serial, const struct feed_o
     if (r == NULL) return;
     forget_query(s, r);
     task_wake(s, &r->task);
+    if (has_lost_database(s, r)) {
+        (void)task_fail(&r->task, ERROR_FEED_DATABASE);
+        return;
+    }
     if (r->targets_former_replica && outcome->status != FEED_ENTRIES) {
         r->next_server++;
         return;

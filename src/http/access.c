@@ -78,8 +78,10 @@ static bool may_view_dashboard(const struct acl_user *user)
     const struct bytes slowlog[] = {BYTES_OF("SLOWLOG"), BYTES_OF("GET")};
     struct acl_denial denial;
 
-    return acl_check_command(user, command_by_id(COMMAND_INFO), info, 1, &denial) &&
-           acl_check_command(user, command_by_id(COMMAND_SLOWLOG_GET), slowlog, 2, &denial) &&
+    return acl_check_command(user, ACL_ANY_DATABASE, command_by_id(COMMAND_INFO), info, 1,
+                             &denial) &&
+           acl_check_command(user, ACL_ANY_DATABASE, command_by_id(COMMAND_SLOWLOG_GET), slowlog, 2,
+                             &denial) &&
            dashboard_viewer(user).level >= SEES_NAMES;
 }
 

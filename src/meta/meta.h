@@ -117,6 +117,7 @@ enum {
     META_FEATURE_SLOW_LINK = 4,
     /* The INTEGRITY message, and the meta commands WITHDRAW and READMIT. */
     META_FEATURE_REPAIR = 4,
+    META_FEATURE_USER_LIMITS = 6,    /* The ACL rules max-clients, max-rate, db= and resetdbs. */
     META_FEATURE_ANCHOR = 6,         /* The INTEGRITY kinds ANCHOR_QUERY and ANCHOR. */
     META_FEATURE_REBUILD = 6,        /* The INTEGRITY kinds REBUILD_QUERY and REBUILD. */
     META_FEATURE_WAL_SUMMARY = 6,    /* Summaries in the log (wal/wal_corruption.h). */

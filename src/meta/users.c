@@ -310,9 +310,21 @@ static bool adds_rule_for(const struct users_change *c, const char *name)
     return has_rule_for(buf_bytes(&c->new_record), name) && !has_rule_for(c->record, name);
 }
 
-/* Refuses a name that an older server does not know. That server would exit. */
+bool meta_users_have_limits(struct bytes record)
+{
+    struct meta_user user;
+
+    for (struct cursor in = meta_users_cursor(record); meta_users_next(&in, &user);)
+        if (acl_encoded_user_has_limits(user.encoded)) return true;
+    return false;
+}
+
+/* Refuses a rule or name that an older server does not know. That server would exit. */
 static bool check_users_feature_level(const struct meta *m, struct users_change *c)
 {
+    if (m->has_cluster && m->cluster.feature_level < META_FEATURE_USER_LIMITS &&
+        meta_users_have_limits(buf_bytes(&c->new_record)))
+        return fail_users_change(c, error_by_code(ERROR_NEWER_COMMAND)->text);
     for (enum acl_category i = 0; m->has_cluster && i < CATEGORY_END; i++)
         if (m->cluster.feature_level < category_feature_level(i) &&
             adds_rule_for(c, category_name(i)))

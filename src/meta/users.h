@@ -32,6 +32,8 @@ uint64_t meta_users_revision(struct bytes record);
 /* Returns whether `record` is well-formed and within the limits. This does not decode the
  * permissions of the users. */
 bool meta_users_is_valid(struct bytes record);
+/* Returns whether a user of the record has rules that need META_FEATURE_USER_LIMITS. */
+bool meta_users_have_limits(struct bytes record);
 /* Returns a cursor at the first user of a valid record. */
 struct cursor meta_users_cursor(struct bytes record);
 /* Reads the next user. Returns false at the end of the record. */

@@ -3,6 +3,7 @@
  * notify-keyspace-events enables that event on any server. */
 #include "pubsub/pubsub.h"
 
+#include "data/keys/database.h"
 #include "route/request/authorize.h"
 #include "script/cache.h"
 #include "shard/shard.h"
@@ -62,22 +63,32 @@ void notify_publish_shard_events(struct server *s, struct shard *shard)
     buf_free(&by_name);
 }
 
-/* Returns whether `channel` has the form "<prefix><database>__:<rest>", and sets `rest`. */
-static bool is_event_channel(struct bytes channel, const char *prefix, struct bytes *rest)
+/* Returns whether `channel` has the form "<prefix><database>__:<rest>", and sets `databases`
+ * and `rest`. */
+static bool is_event_channel(struct bytes channel, const char *prefix,
+                             struct acl_databases *databases, struct bytes *rest)
 {
-    struct bytes head;
+    struct bytes head, digits;
+    uint8_t number;
 
     *rest = channel;
-    return bytes_start_with(channel, prefix) && bytes_pop_until(rest, ':', &head);
+    if (!bytes_start_with(channel, prefix) || !bytes_pop_until(rest, ':', &head)) return false;
+    head = (struct bytes){head.at + strlen(prefix), head.len - strlen(prefix)};
+    *databases = bytes_pop_until(&head, '_', &digits) &&
+                         database_parse_number(digits, &number) == ERROR_NONE
+                     ? acl_database(number)
+                     : ACL_ALL_DATABASES;
+    return true;
 }
 
 bool notify_is_visible(const struct client_ctx *c, enum command_id via, struct bytes channel,
                        const struct bytes *message)
 {
+    struct acl_databases databases;
     struct bytes rest;
 
-    if (is_event_channel(channel, "__keyspace@", &rest))
-        return client_may_see_key(c, via, rest, EXPOSES_NAME);
-    return message == NULL || !is_event_channel(channel, "__keyevent@", &rest) ||
-           client_may_see_key(c, via, *message, EXPOSES_NAME);
+    if (is_event_channel(channel, "__keyspace@", &databases, &rest))
+        return client_may_see_key_in(c, databases, via, rest, EXPOSES_NAME);
+    return message == NULL || !is_event_channel(channel, "__keyevent@", &databases, &rest) ||
+           client_may_see_key_in(c, databases, via, *message, EXPOSES_NAME);
 }

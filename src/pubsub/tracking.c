@@ -44,6 +44,20 @@ static void push_redirect_broken(struct server *s, const struct tracker *t)
     push_message_end(s, a);
 }
 
+/* Returns false if the ACL hides the key, so that all keys must be invalidated instead. The
+ * REDIRECT target may be another user, or the user may have lost access to the key. Any ACL
+ * selector suffices, because the client may have read the key through any of them. The key's
+ * database is unknown, which does not matter if the user has sent the name itself. */
+static bool may_name_key(const struct tracker *t, struct bytes key)
+{
+    const bool user_knows_name = (t->flags & TRACKING_BCAST) == 0 &&
+                                 t->target->user == t->client_ctx->user;
+    const struct acl_databases databases = user_knows_name ? ACL_ANY_DATABASE : ACL_ALL_DATABASES;
+
+    return client_may_see_key_in(t->target, databases, COMMAND_NONE, key, EXPOSES_NAME) &&
+           client_may_see_key_in(t->client_ctx, databases, COMMAND_NONE, key, EXPOSES_NAME);
+}
+
 /* Sends an invalidation for `key`, or for all keys if `key` is NULL. In RESP2, only a
  * subscribed redirection target can receive invalidations. */
 static void push_invalidation(struct server *s, const struct tracker *t, const struct bytes *key)
@@ -55,12 +69,7 @@ static void push_invalidation(struct server *s, const struct tracker *t, const s
         return;
     }
     if (c->resp == 2 && (t->redirect == 0 || c->subscriptions == NULL)) return;
-    /* Invalidate all keys instead of naming a key that the ACL hides. The REDIRECT target may be
-     * another user, or the user may have lost access to the key. Any ACL selector suffices, because
-     * the client may have read the key through any of them. */
-    if (key != NULL && (!client_may_see_key(c, COMMAND_NONE, *key, EXPOSES_NAME) ||
-                        !client_may_see_key(t->client_ctx, COMMAND_NONE, *key, EXPOSES_NAME)))
-        key = NULL;
+    if (key != NULL && !may_name_key(t, *key)) key = NULL;
     struct pending_reply *a = pubsub_begin_push(s, c, 0);
     if (a == NULL) return;
     struct reply r = {&a->bytes, c->resp};
@@ -255,7 +264,7 @@ void tracking_invalidate_key(struct server *s, struct bytes key, uint64_t writer
     if (k != NULL) invalidate_and_untrack(s, k, writer);
     for (uint64_t at = 0; (t = hmap_next_value(&tracking->broadcast, &at)) != NULL;)
         if (!is_noloop_writer(t, writer) && matches_bcast_prefix(t, key) &&
-            client_may_see_key(t->client_ctx, COMMAND_NONE, key, EXPOSES_NAME))
+            client_may_see_key_in(t->client_ctx, ACL_ANY_DATABASE, COMMAND_NONE, key, EXPOSES_NAME))
             send_invalidation(s, t, &key, t->last_read);
 }
 

@@ -70,9 +70,9 @@ static void check_command(const struct acl_user *user, const struct bytes *args,
     struct acl_denial denial;
 
     if (c == NULL || !command_arity_ok(c, n)) return;
-    if (acl_check_command(user, c, args, n, &denial)) {
+    if (acl_check_command(user, acl_database(0), c, args, n, &denial)) {
         for (uint32_t at = 0; (at = command_next_key(c, at, args, n)) != 0;)
-            check(acl_key_allowed(user, c, args[at], 0));
+            check(acl_key_allowed(user, acl_database(0), c, args[at], 0));
         return;
     }
     struct buf text = buf_new(user->mem);

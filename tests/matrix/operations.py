@@ -422,6 +422,29 @@ def change_users(testbed, keyspace):
 
 
 @operation()
+def limit_user(testbed, keyspace):
+    """Gives a user one connection on each server, a rate and a single database."""
+    drop_scratch(testbed)
+    testbed.create_keyspace(new_scratch_name(testbed, keyspace), keyspace.mode, "DATABASE", 1)
+    testbed.catch_up_observers()
+    with testbed.conn() as c:
+        old = [name for name in state.read_users(c) if name.startswith("limited-")]
+    name, rate, n = f"limited-{next(testbed.numbers)}", 50, 60
+    testbed.execute("ACL", "SETUSER", name, "on", f">{SECRET}", "~*", "+set", "+select", "db=1",
+                    "max-clients=1", f"max-rate={rate}")
+    if old:
+        assert testbed.execute("ACL", "DELUSER", *old) == len(old)
+    for server in testbed.running_members():
+        with testbed.conn(server, user=name, password=SECRET) as c, testbed.conn(server) as extra:
+            assert "max number of clients" in extra("AUTH", name, SECRET)
+            assert c("SET", f"{keyspace.name}:public-limited", 1).code == "NOPERM"
+            start = time.monotonic()
+            assert c.pipeline([("SELECT", 1)] * n) == ["OK"] * n
+            assert time.monotonic() - start >= (n - rate) / rate
+            assert c("SET", f"public-{server.name}", name) == "OK"
+
+
+@operation()
 def change_functions(testbed, keyspace):
     version, key = next(testbed.numbers), f"{keyspace.name}:public-version"
     testbed.execute("FUNCTION", "LOAD", "REPLACE", f"""#!lua name=versions

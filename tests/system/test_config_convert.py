@@ -348,10 +348,12 @@ def test_an_acl_file_that_a_real_server_has_saved(release):
         assert c("ACL", "SETUSER", "default", ">d") == "OK" and c("ACL", "SAVE") == "OK"
     done = convert("aclfile users.acl", "--write-password", "password")
     assert "only a hash of the password of `default` is known" in done.stderr
-    assert ("one is disabled" in done.stderr) == has_databases == (release == "valkey-9.1")
+    assert "one is disabled" not in done.stderr and has_databases == (release == "valkey-9.1")
     with Converted(done) as server, Conn(server.port) as c:
         assert c("GET", "a").code == "NOAUTH"
-        assert c("AUTH", "one", "a").code == "WRONGPASS"
+        if has_databases:
+            assert (c("AUTH", "one", "a"), c("GET", "a").code) == ("OK", "NOPERM")
+            assert (c("SELECT", 1), c("GET", "a")) == ("OK", None)
         assert (c("AUTH", "app", "a"), c("GET", '"a1')) == ("OK", None)
         assert c("GET", "c").code == "NOPERM"
 

@@ -67,7 +67,7 @@ def test_existing_users_and_the_user_default_never_change(sennit, tmp_path):
     login = ("--user", "admin", "--password-file", tmp_path / "password")
     with Redis("valkey-9.1") as redis, sennit.conn() as c:
         set_users(redis, "admin on >theirs +get", "guest on nopass ~* +get", "root on >r ~* +@all",
-                  "tenant on >t ~* +@all db=1")
+                  "tenant on >t ~* +@all db=99", "one on >o ~* +get db=1 (+set resetdbs)")
         assert c("ACL", "SETUSER", "admin", "on", ">own", "~*", "&*", "+@all") == "OK"
         assert c("AUTH", "admin", "own") == "OK" and c("ACL", "SETUSER", "default", "reset") == "OK"
         before = c("ACL", "LIST")
@@ -77,10 +77,12 @@ def test_existing_users_and_the_user_default_never_change(sennit, tmp_path):
                          "'default' is never migrated; unlike the source, sennit requires a login",
                          "'guest' has no password, and is therefore disabled",
                          "'root' may run ACL SETUSER", "'tenant' is not migrated, because a rule",
-                         "created the users: guest, root\n"):
+                         "created the users: guest, one, root\n"):
                 assert text in follower.text
             assert set(before) < set(c("ACL", "LIST")) and c("ACL", "GETUSER", "tenant") is None
             assert b"off" in table(c("ACL", "GETUSER", "guest"))["flags"]
+            one = table(c("ACL", "GETUSER", "one"))
+            assert (one["databases"], table(one["selectors"][0])["databases"]) == (b"db=1", b"")
 
             set_users(redis, "late on >l ~* +get")
             assert "users: late" in run_import(redis, sennit, "--switch", "--users", *login)

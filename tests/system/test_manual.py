@@ -9,7 +9,7 @@ import pytest
 import manual
 from cluster import ROOT
 
-PAGES = ["README.md"] + sorted(
+PAGES = ["README.md", "docs/reference/acl.md"] + sorted(
     str(path.relative_to(ROOT)) for path in pathlib.Path(ROOT, "docs").rglob("*.md")
     if path.parent.name not in ("internals", "reference"))
 

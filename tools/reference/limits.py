@@ -185,6 +185,17 @@ ACL_RULES = "## ACL rules\n\n" + limits(
 UNSUPPORTED = """
 ## Unsupported features
 
+The following features are not planned. Instead of the etcd API, use a Redis client with MODE raft,
+[locks](../guides/locks.md) and the [change feed](../guides/change-feed.md). Instead of historical
+reads, [restore a continuous backup](../operations/backup.md#undo-a-mistake) to the time that you
+need. For encryption at rest, encrypt the disks and the backup storage. Shards do not split
+automatically, so [raise SHARDS](../guides/keyspaces.md#change-the-options) while the keyspace is in
+use. A script cannot span shards, so give its keys one hash tag, or use a
+[transaction](../guides/transactions.md). Instead of tracing in the server, use the
+[metrics](../operations/monitor.md), SLOWLOG and the tracing of your client library. Instead of a
+Kubernetes operator, use the [Helm chart](../operations/install.md#kubernetes); the servers place
+and repair their replicas themselves.
+
 - MODE paxos has no MAXMEMORY or EVICT. Limit its data with TTLs.
 - TLS has no renegotiation, no session resumption and no certificate revocation lists. To revoke a
   certificate, [replace the authority](../operations/security.md).

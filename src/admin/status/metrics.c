@@ -10,6 +10,7 @@
 
 #include <stdio.h>
 
+#include "acl/user.h"
 #include "admin/admin.h"
 #include "admin/health/availability.h"
 #include "admin/health/facts.h"
@@ -22,6 +23,7 @@
 #include "base/minmax.h"
 #include "base/stats/counters.h"
 #include "base/text.h"
+#include "context/users.h"
 #include "controller/reshard/report.h"
 #include "controller/retention/registrations.h"
 #include "meta/record.h"
@@ -427,6 +429,36 @@ static void put_thread_times(const struct scrape *m)
         if (!put_host_value(m, name)) return;
         prometheus_pop_labels(m->p, 0);
     }
+}
+
+/* Sets the label `user`. The label shows an unprintable byte as \xNN, so a backslash before an x is
+ * escaped in that way too. Two users could otherwise have the same label. */
+static void set_user_label(const struct scrape *m, struct bytes name)
+{
+    struct buf text = buf_new(m->s->mem);
+
+    for (size_t i = 0; i < name.len; i++) {
+        buf_put_u8(&text, name.at[i]);
+        if (name.at[i] == '\\' && i + 1 < name.len && name.at[i + 1] == 'x') buf_putf(&text, "x5c");
+    }
+    prometheus_pop_labels(m->p, 0);
+    prometheus_push_label(m->p, "user", buf_bytes(&text));
+    buf_free(&text);
+}
+
+/* Returns the first user after `u` that has max-clients or max-rate, and sets its label. Starts at
+ * the first user if `u` is NULL, and returns NULL at the end. */
+static const struct user_entry *next_limited_user(const struct scrape *m,
+                                                  const struct user_entry *u)
+{
+    const struct users *all = m->s->users;
+
+    for (u = u != NULL ? u + 1 : all->entries; u < all->entries + all->n; u++) {
+        if (u->user->limits.clients == 0 && u->user->limits.commands_per_second == 0) continue;
+        set_user_label(m, u->user->name);
+        return u;
+    }
+    return NULL;
 }
 
 /* ---- the rows of metric.def ---- */

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Checks the secret files and the data directory. See config_files.h. */
 #include "host/config/config_files.h"
+#include "meta/users.h"
 
 #include <errno.h>
 #include <grp.h>
@@ -102,6 +103,13 @@ static void load_initial_users(const struct config *c, struct initial_users *out
         describe_denied_access(c->initial_users_file, R_OK, details);
         config_add_error(problems, "%s: %s%s", config_location(c, SETTING_INITIAL_USERS_FILE).at,
                          why.text, details);
+    } else if (c->max_feature_level < META_FEATURE_USER_LIMITS &&
+               meta_users_have_limits((struct bytes){out->record, out->len})) {
+        config_add_error(problems,
+                         "%s: the rules max-clients, max-rate, db= and resetdbs need feature level "
+                         "%d; remove those rules or max-feature-level",
+                         config_location(c, SETTING_INITIAL_USERS_FILE).at,
+                         META_FEATURE_USER_LIMITS);
     }
     warn_if_world_accessible(config_location(c, SETTING_INITIAL_USERS_FILE).at,
                              c->initial_users_file, problems);

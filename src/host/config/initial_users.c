@@ -44,7 +44,10 @@ static bool may_contain_rules(struct bytes text)
     struct bytes word;
 
     while (text_next_word(&text, "", &word))
-        if (word.len > 1 && strchr("~%&+-><(#!", word.at[0]) != NULL) return true;
+        if ((word.len > 1 && strchr("~%&+-><(#!", word.at[0]) != NULL) ||
+            bytes_start_with(word, "db=") || bytes_equal_nocase(word, "resetdbs") ||
+            bytes_start_with(word, "max-clients=") || bytes_start_with(word, "max-rate="))
+            return true;
     return false;
 }
 

@@ -57,7 +57,7 @@ static void add_word(struct rule_list *list, struct bytes word)
 
     list->n_dropped += is_unknown;
     list->in_selector &= !ends_selector;
-    if (!is_unknown && !bytes_equal_nocase(rule, "alldbs"))
+    if (!is_unknown)
         add_rule(list, word);
     else if (ends_selector)
         add_rule(list, BYTES_OF(")"));

@@ -603,7 +603,7 @@ void blocked_recheck_permissions(struct server *s, struct client_ctx *c)
     for (uint32_t i = 0; b != NULL && b->unblock_reason == UNBLOCK_NONE && i < b->n_subrequests;
          i++) {
         const struct cursor command = cursor_of(buf_bytes(&b->subrequests[i].command));
-        if (!authorize_encoded_commands(s, c, ACL_LOG_TOPLEVEL, command,
+        if (!authorize_encoded_commands(s, c, b->database, ACL_LOG_TOPLEVEL, command,
                                         &(struct reply){&b->denial, b->resp}))
             blocked_unblock_client(s, c, UNBLOCK_DENIED);
     }

@@ -199,6 +199,7 @@ static bool conflicts_step(struct server *s, struct task *t)
     const struct bytes args[] = {BYTES_OF("CONFLICTS"), format_i64_as_bytes(text, c->count)};
     const struct forward head = {
         .caller = caller_encode_key_permissions(s, t->reply->client_ctx,
+                                                acl_database(meta_group_database(&s->meta, group)),
                                                 command_by_id(COMMAND_CONFLICTS), NULL)};
     struct request *r = request_new_command(s, group, head, args, 2);
     r->reads_only = true;

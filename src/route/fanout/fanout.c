@@ -203,8 +203,9 @@ static void submit_to_current_shard(struct server *s, struct fanout *f, const st
         .resp_version = resp, .is_import = f->is_import, .adoption_round = f->adoption_round};
 
     if (f->kind != FANOUT_FLUSH && f->kind != FANOUT_DBSIZE)
-        head.caller = caller_encode_key_permissions(s, f->task.reply->client_ctx,
-                                                    command_by_id(f->command), NULL);
+        head.caller = caller_encode_key_permissions(
+            s, f->task.reply->client_ctx, acl_database(meta_group_database(&s->meta, shard->group)),
+            command_by_id(f->command), NULL);
     struct request *r = request_new_command(s, shard->group, head, args, n_args);
     r->writes = (command_by_id(f->command)->flags & CF_WRITE) != 0;
     r->reads_only = !r->writes;

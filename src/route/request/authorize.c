@@ -14,7 +14,8 @@ enum { CACHED_USERS = 64 };
 
 static_assert((int)ACL_DENIED_COMMAND == (int)ACL_LOG_COMMAND &&
                   (int)ACL_DENIED_KEY == (int)ACL_LOG_KEY &&
-                  (int)ACL_DENIED_CHANNEL == (int)ACL_LOG_CHANNEL,
+                  (int)ACL_DENIED_CHANNEL == (int)ACL_LOG_CHANNEL &&
+                  (int)ACL_DENIED_DATABASE == (int)ACL_LOG_DATABASE,
               "a denial's reason is logged unchanged");
 
 /* An ACL user, and the client that is logged in as that user. */
@@ -22,6 +23,7 @@ struct principal {
     struct caller_permissions caller; /* Must be first, because principal_of() casts to it. */
     struct server *server;
     const struct acl_user *user;
+    struct acl_databases database;       /* The database in which the commands run. */
     const struct client_ctx *client_ctx; /* NULL if the client is on another server. */
     /* ---- only in a copy ---- */
     struct acl_user *own_user;
@@ -51,7 +53,8 @@ static void report_denial(const struct principal *p, enum acl_log_context contex
 {
     static const char *const reasons[] = {[ACL_DENIED_COMMAND] = "command",
                                           [ACL_DENIED_KEY] = "key",
-                                          [ACL_DENIED_CHANNEL] = "channel"};
+                                          [ACL_DENIED_CHANNEL] = "channel",
+                                          [ACL_DENIED_DATABASE] = "database"};
 
     acl_log_add(p->server, p->client_ctx, (enum acl_log_reason)denial->reason, context,
                 denial->object, p->user->name);
@@ -66,16 +69,18 @@ static bool is_command_permitted(const struct principal *p, enum acl_log_context
 {
     struct acl_denial denial;
 
-    if (users_check_permission(p->server, p->user, command, args, n_args, &denial)) return true;
+    if (users_check_permission(p->server, p->user, p->database, command, args, n_args, &denial))
+        return true;
     if (why != NULL) report_denial(p, context, command, &denial, why);
     return false;
 }
 
-bool authorize_command(struct server *s, const struct client_ctx *c, enum acl_log_context context,
-                       const struct command *command, const struct bytes *args, uint32_t n_args,
-                       struct buf *why)
+bool authorize_command(struct server *s, const struct client_ctx *c, uint8_t database,
+                       enum acl_log_context context, const struct command *command,
+                       const struct bytes *args, uint32_t n_args, struct buf *why)
 {
-    const struct principal p = {.server = s, .user = c->user, .client_ctx = c};
+    const struct principal p = {
+        .server = s, .user = c->user, .database = acl_database(database), .client_ctx = c};
 
     return !c->is_restricted || is_command_permitted(&p, context, command, args, n_args, why);
 }
@@ -87,12 +92,13 @@ bool authorize_feed_read(struct server *s, const struct client_ctx *c,
     const struct principal p = {.server = s, .user = c->user, .client_ctx = c};
     struct acl_denial denial;
 
-    if (!c->is_restricted || acl_check_feed(c->user, command, args, n_args, &denial)) return true;
+    if (!c->is_restricted || users_check_feed(s, c->user, command, args, n_args, &denial))
+        return true;
     if (why != NULL) report_denial(&p, ACL_LOG_TOPLEVEL, command, &denial, why);
     return false;
 }
 
-bool authorize_encoded_commands(struct server *s, const struct client_ctx *c,
+bool authorize_encoded_commands(struct server *s, const struct client_ctx *c, uint8_t database,
                                 enum acl_log_context context, struct cursor commands,
                                 struct reply *reply)
 {
@@ -101,7 +107,8 @@ bool authorize_encoded_commands(struct server *s, const struct client_ctx *c,
 
     while (permitted && cursor_remaining(&commands) > 0) {
         const struct parsed_command call = command_decode_next(&commands, &scratch);
-        permitted = authorize_command(s, c, context, call.command, call.args, call.n_args, &why);
+        permitted = authorize_command(s, c, database, context, call.command, call.args, call.n_args,
+                                      &why);
     }
     if (!permitted) reply_errorf(reply, "NOPERM %.*s", (int)why.len, (const char *)why.at);
     buf_free(&scratch);
@@ -135,7 +142,7 @@ static bool authorize_request(struct server *s, const struct client_ctx *c, stru
 
     if (!is_waiting && !(r->state == REQUEST_SENT && r->wait.has_lock_wait)) return true;
     const bool permitted = authorize_encoded_commands(
-        s, c, r->kind == FORWARD_EXEC ? ACL_LOG_MULTI : ACL_LOG_TOPLEVEL,
+        s, c, r->database, r->kind == FORWARD_EXEC ? ACL_LOG_MULTI : ACL_LOG_TOPLEVEL,
         request_decode(r)->header.commands, &(struct reply){&error, r->resp});
     if (is_waiting && permitted)
         refresh_request_permissions(s, c, r);
@@ -157,10 +164,11 @@ bool authorize_pending_requests(struct server *s, struct client_ctx *c)
 
 /* ---- what a client may see ---- */
 
-static bool user_may_see_key(const struct acl_user *user, const struct command *via,
-                             struct bytes key, enum key_exposure exposure)
+static bool user_may_see_key(const struct acl_user *user, struct acl_databases databases,
+                             const struct command *via, struct bytes key,
+                             enum key_exposure exposure)
 {
-    return acl_key_allowed(user, via, key, exposure == EXPOSES_VALUE ? ACL_READ : 0);
+    return acl_key_allowed(user, databases, via, key, exposure == EXPOSES_VALUE ? ACL_READ : 0);
 }
 
 static const struct command *command_row_or_null(enum command_id id)
@@ -168,10 +176,17 @@ static const struct command *command_row_or_null(enum command_id id)
     return id != COMMAND_NONE ? command_by_id(id) : NULL;
 }
 
+bool client_may_see_key_in(const struct client_ctx *c, struct acl_databases databases,
+                           enum command_id via, struct bytes key, enum key_exposure exposure)
+{
+    return !c->is_restricted ||
+           user_may_see_key(c->user, databases, command_row_or_null(via), key, exposure);
+}
+
 bool client_may_see_key(const struct client_ctx *c, enum command_id via, struct bytes key,
                         enum key_exposure exposure)
 {
-    return !c->is_restricted || user_may_see_key(c->user, command_row_or_null(via), key, exposure);
+    return client_may_see_key_in(c, ACL_ALL_DATABASES, via, key, exposure);
 }
 
 bool client_may_see_all_keys(const struct client_ctx *c, enum command_id via)
@@ -197,14 +212,18 @@ static bool principal_may_see_key(const struct caller_permissions *caller,
                                   const struct command *command, struct bytes key,
                                   enum key_exposure exposure)
 {
-    return user_may_see_key(principal_of(caller)->user, command, key, exposure);
+    const struct principal *p = principal_of(caller);
+
+    return user_may_see_key(p->user, p->database, command, key, exposure);
 }
 
 static bool principal_may_read_extra_key(const struct caller_permissions *caller,
                                          const struct command_call *call, struct bytes key)
 {
-    return acl_check_with_key(principal_of(caller)->user, call->command, call->args, call->n_args,
-                              &key, ACL_READ);
+    const struct principal *p = principal_of(caller);
+
+    return acl_check_with_key(p->user, p->database, call->command, call->args, call->n_args, &key,
+                              ACL_READ);
 }
 
 static uint64_t principal_match_steps(const struct caller_permissions *caller)
@@ -263,7 +282,8 @@ static struct caller_cache *get_caller_cache(struct server *s)
 
 static const struct caller_permissions *caller_for_user(struct server *s,
                                                         const struct client_ctx *c,
-                                                        const struct acl_user *user)
+                                                        const struct acl_user *user,
+                                                        uint8_t database)
 {
     struct principal *p = &get_caller_cache(s)->current;
 
@@ -272,6 +292,7 @@ static const struct caller_permissions *caller_for_user(struct server *s,
                    principal_match_steps, principal_copy_new, principal_copy_free},
         .server = s,
         .user = user,
+        .database = acl_database(database),
         .client_ctx = c,
     };
     return &p->caller;
@@ -279,7 +300,7 @@ static const struct caller_permissions *caller_for_user(struct server *s,
 
 const struct caller_permissions *caller_of_client(struct server *s, const struct client_ctx *c)
 {
-    return caller_for_user(s, c, c->user);
+    return caller_for_user(s, c, c->user, c->database);
 }
 
 struct bytes caller_encode_permissions(struct server *s, const struct client_ctx *c)
@@ -296,6 +317,7 @@ struct bytes caller_encode_permissions(struct server *s, const struct client_ctx
 }
 
 struct bytes caller_encode_key_permissions(struct server *s, const struct client_ctx *c,
+                                           struct acl_databases databases,
                                            const struct command *command,
                                            const struct command *also)
 {
@@ -304,7 +326,7 @@ struct bytes caller_encode_key_permissions(struct server *s, const struct client
 
     out->len = 0;
     buf_put_blob(out, c->user->name);
-    acl_user_encode_keys(c->user, command, also, out);
+    acl_user_encode_keys(c->user, databases, command, also, out);
     return buf_bytes(out);
 }
 
@@ -317,7 +339,7 @@ static void cached_user_free(struct cached_user *cached)
 
 const struct caller_permissions *caller_decode_permissions(struct server *s,
                                                            const struct client_ctx *c,
-                                                           struct bytes encoded)
+                                                           uint8_t database, struct bytes encoded)
 {
     struct cursor in = cursor_of(encoded);
     struct bytes name = BYTES_OF("");
@@ -332,7 +354,7 @@ const struct caller_permissions *caller_decode_permissions(struct server *s,
         cached->encoded = buf_new(s->mem);
         buf_put(&cached->encoded, encoded.at, encoded.len);
     }
-    return caller_for_user(s, c, cached->user);
+    return caller_for_user(s, c, cached->user, database);
 }
 
 void caller_cache_free(struct server *s)

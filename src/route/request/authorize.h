@@ -23,8 +23,9 @@
 #include "route/viewer.h"
 
 /* Returns whether the client's user may run the command, whose arity must be valid. If not
- * and `why` is not NULL, adds the denial to the ACL log and appends the reason to `why`. */
-MUST_USE bool authorize_command(struct server *s, const struct client_ctx *c,
+ * and `why` is not NULL, adds the denial to the ACL log and appends the reason to `why`.
+ * `database` is the database in which the command runs. */
+MUST_USE bool authorize_command(struct server *s, const struct client_ctx *c, uint8_t database,
                                 enum acl_log_context context, const struct command *command,
                                 const struct bytes *args, uint32_t n_args, struct buf *why);
 /* Works like authorize_command() for a read of the change feed. See acl_check_feed(). */
@@ -34,8 +35,8 @@ MUST_USE bool authorize_feed_read(struct server *s, const struct client_ctx *c,
 /* Checks encoded commands with authorize_command(). If one is denied, writes a NOPERM error
  * to `reply` and returns false. */
 MUST_USE bool authorize_encoded_commands(struct server *s, const struct client_ctx *c,
-                                         enum acl_log_context context, struct cursor commands,
-                                         struct reply *reply);
+                                         uint8_t database, enum acl_log_context context,
+                                         struct cursor commands, struct reply *reply);
 /* Checks the client's unfinished requests after its ACL user has changed. Each waiting request
  * either fails or continues under the new rules. Returns false if the connection must be closed,
  * which is the only way to end a LOCK ACQUIRE that waits on another server and is no longer
@@ -48,9 +49,12 @@ MUST_USE bool authorize_pending_requests(struct server *s, struct client_ctx *c)
  * that permit `via` are considered. With COMMAND_NONE, all selectors are considered. */
 
 /* Returns whether a reply or message to the client may reveal the name or value of `key`. */
+bool client_may_see_key_in(const struct client_ctx *c, struct acl_databases databases,
+                           enum command_id via, struct bytes key, enum key_exposure exposure);
+/* Works like client_may_see_key_in() for a key whose database is unknown. */
 bool client_may_see_key(const struct client_ctx *c, enum command_id via, struct bytes key,
                         enum key_exposure exposure);
-/* Returns whether the client may read every key. */
+/* Returns whether the client may read every key of every database. */
 bool client_may_see_all_keys(const struct client_ctx *c, enum command_id via);
 
 /* ---- permissions for an evaluation ---- */
@@ -62,6 +66,7 @@ struct bytes caller_encode_permissions(struct server *s, const struct client_ctx
  * client's `command`, such as the SCAN that implements KEYS. acl_user_encode_keys() determines
  * which keys the request may see. */
 struct bytes caller_encode_key_permissions(struct server *s, const struct client_ctx *c,
+                                           struct acl_databases databases,
                                            const struct command *command,
                                            const struct command *also);
 /* These two functions return the ACL permissions for shard_request.caller, taken from a restricted
@@ -71,7 +76,7 @@ struct bytes caller_encode_key_permissions(struct server *s, const struct client
 const struct caller_permissions *caller_of_client(struct server *s, const struct client_ctx *c);
 const struct caller_permissions *caller_decode_permissions(struct server *s,
                                                            const struct client_ctx *c,
-                                                           struct bytes encoded);
+                                                           uint8_t database, struct bytes encoded);
 /* Removes a disconnected client from the permissions of suspended evaluations. */
 void caller_remove_client(struct server *s, const struct client_ctx *c);
 void caller_cache_free(struct server *s);

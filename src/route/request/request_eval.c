@@ -56,7 +56,8 @@ static const struct caller_permissions *caller_of_request(struct server *s,
 {
     if (LIKELY(d->header.caller.len == 0)) return NULL;
     if (IS_MUTANT(s->config.mutant, caller_dropped) && r->origin == FROM_PEER) return NULL;
-    return caller_decode_permissions(s, request_client_ctx(r), d->header.caller);
+    return caller_decode_permissions(s, request_client_ctx(r),
+                                     meta_group_database(&s->meta, r->group), d->header.caller);
 }
 
 struct shard_request request_to_shard_request(struct server *s, struct request *r)

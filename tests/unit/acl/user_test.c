@@ -76,7 +76,7 @@ static const char *denial_of(const char *rules, const char *call)
     struct acl_denial denial;
 
     assert_true(c != NULL && command_arity_ok(c, n));
-    if (!acl_check_command(user, c, args, n, &denial))
+    if (!acl_check_command(user, acl_database(0), c, args, n, &denial))
         acl_format_denial(user, c, &denial, true, &text);
     acl_user_free(user);
     return finish_text();
@@ -164,10 +164,10 @@ static void keys_outside_the_arguments_need_the_commands_selector(void **state)
     struct acl_user *user = make_user("+scan %R~a* &x* (+get %R~* &y)");
     const struct command *scan = command_by_id(COMMAND_SCAN);
 
-    assert_true(acl_key_allowed(user, scan, BYTES_OF("a1"), 0));
-    assert_false(acl_key_allowed(user, scan, BYTES_OF("a1"), ACL_WRITE));
-    assert_false(acl_key_allowed(user, scan, BYTES_OF("b1"), 0));
-    assert_true(acl_key_allowed(user, NULL, BYTES_OF("b1"), ACL_READ));
+    assert_true(acl_key_allowed(user, acl_database(0), scan, BYTES_OF("a1"), 0));
+    assert_false(acl_key_allowed(user, acl_database(0), scan, BYTES_OF("a1"), ACL_WRITE));
+    assert_false(acl_key_allowed(user, acl_database(0), scan, BYTES_OF("b1"), 0));
+    assert_true(acl_key_allowed(user, acl_database(0), NULL, BYTES_OF("b1"), ACL_READ));
     assert_false(acl_all_keys_allowed(user, scan, ACL_READ));
     assert_true(acl_all_keys_allowed(user, NULL, ACL_READ));
     assert_false(acl_all_keys_allowed(user, NULL, ACL_WRITE));
@@ -321,9 +321,10 @@ static void check_in_steps_agrees_with_check_in_one_piece(void **state)
             struct acl_denial denial;
             uint32_t n_steps = 1;
 
-            while (!acl_continue_check(user, c, args, n, &progress, 1))
+            while (!acl_continue_check(user, acl_database(0), c, args, n, &progress, 1))
                 assert_true(++n_steps <= n * user->n_selectors);
-            assert_int_equal(progress.is_permitted, acl_check_command(user, c, args, n, &denial));
+            assert_int_equal(progress.is_permitted,
+                             acl_check_command(user, acl_database(0), c, args, n, &denial));
         }
         acl_user_free(user);
     }

@@ -50,18 +50,23 @@ add_project_arguments(
 xxhash = dependency('libxxhash').partial_dependency(compile_args: true, includes: true)
 libuv = dependency('libuv')
 liburing = dependency('liburing')
-# Lua is linked statically so that the linker can replace two of its functions: src/script/internals.h.
-lua = declare_dependency(
-    dependencies: [
-        dependency('lua5.1', include_type: 'system').partial_dependency(compile_args: true),
-        cc.find_library('lua5.1-bitop', static: true),
-        cc.find_library('lua5.1', static: true),
-        cc.find_library('m'),
-    ],
-    link_args: '-Wl,--wrap=luaS_newlstr,--wrap=luaC_step',
-)
+# In a static Lua, the linker can replace two functions: src/script/internals.h.
+lua_package = dependency('lua5.1', 'lua-5.1', 'lua51', include_type: 'system')
+lua_archive = cc.find_library('lua5.1', static: true, required: get_option('static_lua'))
+is_lua_static = lua_archive.found()
+lua_bitop = cc.find_library('lua5.1-bitop', static: is_lua_static)
+if is_lua_static
+    lua = declare_dependency(
+        dependencies: [lua_package.partial_dependency(compile_args: true), lua_bitop, lua_archive,
+            cc.find_library('m')],
+        link_args: '-Wl,--wrap=luaS_newlstr,--wrap=luaC_step',
+    )
+else
+    message('Lua is a shared library. See "A shared Lua" in docs/operations/install.md.')
+    lua = declare_dependency(dependencies: [lua_package, lua_bitop, cc.find_library('m')])
+endif
 lmdb = cc.find_library('lmdb', has_headers: 'lmdb.h')
-rocksdb = cc.find_library('rocksdb', has_headers: 'rocksdb/c.h')
+rocksdb = dependency('rocksdb', method: 'pkg-config')
 lz4 = dependency('liblz4')
 threads = dependency('threads')
 libm = cc.find_library('m')
@@ -71,7 +76,14 @@ zstd = dependency('libzstd')
 pcre2 = dependency('libpcre2-8')
 zlib = dependency('zlib')
 # libcurl is loaded at run time: src/backup/objects/s3/curl_library.h.
-curl = dependency('libcurl', version: '>= 7.88').partial_dependency(compile_args: true, includes: true)
+curl = dependency('libcurl')
+foreach row : [['RocksDB', '7.8', rocksdb.version()], ['libcurl', '7.88', curl.version()]]
+    if row[2].version_compare('<' + row[1])
+        error('sennit needs @0@ @1@ or later, but found @2@.'.format(row[0], row[1], row[2]),
+            'Install a newer version, or add its folder of .pc files to PKG_CONFIG_PATH.')
+    endif
+endforeach
+curl = curl.partial_dependency(compile_args: true, includes: true)
 
 src_inc = include_directories('src')
 

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # SPDX-License-Identifier: Apache-2.0
-# Lists and installs the Debian 12 packages that sennit needs.
+# Lists and installs the packages that sennit needs on Debian 12 and 13.
 #
 #   deps.sh [GROUP]...          install missing packages (default: build, test and bench)
 #   deps.sh --list [GROUP]...   only print the package names

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # SPDX-License-Identifier: Apache-2.0
-# Installs the releases of Redis and Valkey that Debian 12 lacks, for the migration tests and the
+# Installs the releases of Redis and Valkey that Debian lacks, for the migration tests and the
 # benchmarks, and Kvrocks as a second implementation of the JSON commands.
 # The packages come from conda-forge and need micromamba. Tests that cannot find a
 # release report themselves as skipped, so a failed installation is only a warning.
@@ -10,6 +10,8 @@ set -uo pipefail
 
 root=${SENNIT_REDIS_VERSIONS:-$HOME/.cache/sennit}
 releases=(redis-6.2 redis-7.2 redis-7.4 redis-8.8 valkey-9.1 kvrocks-2.14)
+# Debian 12 has Redis 7.0, and Debian 13 has 8.0.
+[[ $(redis-server --version 2>/dev/null) == *' v=7.0.'* ]] || releases+=(redis-7.0)
 
 for release in "${releases[@]}"; do
     program=${release%-*}

@@ -13,6 +13,7 @@ sys.path.insert(0, SYSTEM)
 import cluster as clusters  # noqa: E402
 import exits  # noqa: E402
 import retries  # noqa: E402
+from redis_servers import DEBIAN, program_of  # noqa: E402
 
 LOG_TAIL_LINES = 40
 
@@ -174,10 +175,10 @@ def wall_clock(wall_clock_shim):
 
 @pytest.fixture(scope="module")
 def redis_port(tmp_path_factory):
-    """A redis-server to compare with: Debian's, or the program that SENNIT_REDIS names."""
+    """A redis-server to compare with: version 7.0, or the program that SENNIT_REDIS names."""
     port = clusters.free_port()
     process = subprocess.Popen(
-        [os.environ.get("SENNIT_REDIS", "redis-server"), "--bind", "127.0.0.1",
+        [os.environ.get("SENNIT_REDIS") or program_of(DEBIAN), "--bind", "127.0.0.1",
          "--port", str(port), "--save", "", "--appendonly", "no",
          "--dir", str(tmp_path_factory.mktemp("redis"))],
         stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)

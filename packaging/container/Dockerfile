@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 # Build from the top of the source tree: docker build -t sennit -f packaging/container/Dockerfile .
+# For Debian 13, add --build-arg BASE=docker.io/library/debian:13-slim.
 ARG BASE=docker.io/library/debian:12-slim
 
 FROM ${BASE} AS build
@@ -8,13 +9,17 @@ RUN /src/scripts/deps.sh server
 COPY . /src
 ARG MESON_OPTIONS=
 RUN /src/scripts/install.sh ${MESON_OPTIONS}
+# The packages of the libraries have other names in each Debian release.
+RUN objdump -p /usr/local/bin/sennit | sed -n 's|^ *NEEDED *|*/|p' >/tmp/libraries \
+    && xargs -a /tmp/libraries dpkg-query --search >/tmp/owners \
+    && grep -v '^diversion' /tmp/owners | cut -d : -f 1 | sort -u >/tmp/packages
 
 FROM ${BASE}
+COPY --from=build /tmp/packages /tmp/
+# The server loads libcurl at run time.
 RUN apt-get update \
-    && apt-get install -y --no-install-recommends \
-        ca-certificates libcurl4 liblz4-1 libpcre2-8-0 \
-        libhttp-parser2.9 liblmdb0 librocksdb7.8 libssl3 liburing2 libuv1 libzstd1 zlib1g \
-    && rm -rf /var/lib/apt/lists/* \
+    && xargs -a /tmp/packages apt-get install -y --no-install-recommends ca-certificates libcurl4 \
+    && rm -rf /var/lib/apt/lists/* /tmp/packages \
     && groupadd --gid 10001 sennit \
     && useradd --uid 10001 --gid 10001 --home-dir /data --no-log-init \
         --shell /usr/sbin/nologin sennit \

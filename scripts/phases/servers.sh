@@ -33,12 +33,14 @@ phase_corrupt_stores() {
 
 # The part is a Debian release, or `others`.
 phase_packaging() {
-    local bookworm='bookworm or identical' tests=$1
+    local bookworm='bookworm or identical' tests=$1 options=()
     case $1 in
     bookworm) tests=$bookworm ;;
+    trixie) options=(-n 3 --dist loadfile) ;; # Each file has a root, and often waits for apt.
     others) tests="not ($bookworm or trixie)" ;;
     esac
-    SENNIT_LONG=1 run_pytest tests/packaging --tier long -k "$tests"
+    SENNIT_LONG=1 SENNIT_ROOTS=${SENNIT_ROOTS:-$work/roots} \
+        run_pytest tests/packaging --tier long -k "$tests" "${options[@]}"
 }
 
 phase_matrix() {

@@ -96,6 +96,20 @@ void *internals_intern_string(lua_State *L, const char *text, size_t len, size_t
     return created;
 }
 
+void *internals_string_of(const char *text)
+{
+    return (void *)(text - offsetof(struct vm_string, text));
+}
+
+/* Lua inserts a new string at the start of its bucket. */
+size_t internals_new_string_len(lua_State *L, const void *block, size_t size)
+{
+    const struct vm_string *string = block;
+
+    if (size <= sizeof *string || *string_table_bucket(L, string->hash) != string) return 0;
+    return string->len;
+}
+
 bool internals_is_string_table_full(lua_State *L)
 {
     enum { LARGE_BUCKETS_MIN = 1 << 14 };
@@ -177,6 +191,14 @@ struct string_operation internals_decode_next_instruction(lua_State *L)
     if (opcode == NEGATE) return (struct string_operation){false, {b}};
     if (opcode == FOR_PREPARE) return (struct string_operation){false, {a, a + 1, a + 2}};
     return (struct string_operation){.registers = {0}};
+}
+
+int internals_concat_register(lua_State *L)
+{
+    enum { CONCAT = 21 };
+    const uint32_t word = vm_state_of(L)->pc[-1];
+
+    return (word & 63) == CONCAT ? (int)(word >> 6 & 255) + 1 : 0;
 }
 
 int internals_verify_layout(lua_State *L)

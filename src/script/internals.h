@@ -6,12 +6,15 @@
  * bytes collide, and creating n of them takes n * n comparisons. Lua's API offers no way
  * to change the hash function.
  *
- * The build therefore links Lua statically with `--wrap=luaS_newlstr`. Lua then creates
+ * The default build therefore links Lua statically with `--wrap=luaS_newlstr`. Lua then creates
  * all strings through sandbox_create_string() in sandbox.c, which passes long strings to
  * internals_intern_string().
  *
  * `--wrap=luaC_step` likewise replaces the function that Lua calls when a garbage collection is
  * due. Lua does so only at points where all objects in use are reachable.
+ *
+ * The functions of a shared Lua cannot be replaced. sandbox.c then detects new strings and finished
+ * collections afterwards. README.md lists the differences.
  *
  * The struct layouts are those of Lua 5.1.5, the final release of 5.1. internals_verify_layout()
  * checks them. */
@@ -19,6 +22,13 @@
 
 #include <lua.h>
 #include <stdbool.h>
+#include <stdint.h>
+
+/* This is not a macro, so that the choice of the library recompiles no other file. */
+extern const bool internals_is_lua_shared;
+
+/* With a shared Lua, the allocator must refuse a block of at least this size. */
+#define INTERNALS_REFUSED_BYTES (SIZE_MAX / 2)
 
 /* Lua hashes every byte of a string that is shorter than this, and only a sample of the
  * bytes of a longer string. */
@@ -34,6 +44,11 @@ void *internals_intern_sampled(lua_State *L, const char *text,
  * compared with the text to `*compared_bytes`. */
 void *internals_intern_string(lua_State *L, const char *text, size_t len, size_t *compared_bytes);
 
+/* Returns the Lua string that contains `text`, which is a result of lua_tostring(). */
+void *internals_string_of(const char *text);
+/* Returns the length of the string in Lua's most recent allocation, or 0 if that is no string. */
+size_t internals_new_string_len(lua_State *L, const void *block, size_t size);
+
 /* Returns whether the string table is large, and the next new string would make Lua double it. */
 bool internals_is_string_table_full(lua_State *L);
 /* Doubles the string table as Lua would, but calls report_work() for each bucket. */
@@ -47,6 +62,9 @@ struct vm_memory {
     size_t collect_at_bytes; /* Lua calls luaC_step() once `used_bytes` has reached this value. */
     size_t used_bytes;       /* Total size of all objects, including garbage. */
 };
+
+/* Lua's "step multiplier". One step of a collection then takes about a millisecond. */
+enum { INTERNALS_COLLECTION_STEP_SIZE = 20000 };
 
 struct vm_memory *internals_memory(lua_State *L);
 /* Does the next part of a garbage collection, using Lua's original luaC_step(). */
@@ -76,6 +94,8 @@ struct string_operation {
 /* Decodes the Lua instruction that runs next. Call this only from Lua's instruction count
  * hook. */
 struct string_operation internals_decode_next_instruction(lua_State *L);
+/* Returns the register for the result of the next instruction if that is `..`, and otherwise 0. */
+int internals_concat_register(lua_State *L);
 
 /* Aborts if Lua's private structs do not have the memory layout that internals.c
  * expects. This is a lua_CFunction. */

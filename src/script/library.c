@@ -66,6 +66,30 @@ static int wrap_range_function(lua_State *L)
     return call_and_charge_values(L);
 }
 
+/* Charges for the string that a library function has returned, and returns `n_results`. */
+static int charge_result(lua_State *L, int n_results)
+{
+    sandbox_charge_built_string(L, -1);
+    return n_results;
+}
+
+static int wrap_string_conversion(lua_State *L)
+{
+    return charge_result(L, call_original(L));
+}
+
+static int wrap_string_sub(lua_State *L)
+{
+    return charge_result(L, wrap_range_function(L));
+}
+
+/* Wraps error(), which copies the message to add a line number. */
+static int wrap_error(lua_State *L)
+{
+    sandbox_charge_built_string(L, 1);
+    return call_original(L);
+}
+
 static int wrap_select(lua_State *L)
 {
     sandbox_charge_unless_legacy(L, sandbox_number_parse_steps(L, 1));
@@ -182,7 +206,7 @@ static int wrap_string_rep(lua_State *L)
     if (lua_type(L, 1) == LUA_TSTRING)
         sandbox_require_space(L, (lua_Number)lua_objlen(L, 1) * (int)lua_tointeger(L, 2));
     if (lua_type(L, 1) != LUA_TSTRING || lua_objlen(L, 1) > 0 || !lua_isnumber(L, 2))
-        return call_original(L);
+        return wrap_string_conversion(L);
     lua_settop(L, 1);
     return 1;
 }
@@ -194,7 +218,7 @@ static int wrap_string_format(lua_State *L)
     enum { STEPS_PER_ARGUMENT = 4 };
 
     sandbox_charge_unless_legacy(L, (size_t)lua_gettop(L) * STEPS_PER_ARGUMENT);
-    return wrap_range_function(L);
+    return charge_result(L, wrap_range_function(L));
 }
 
 /* Wraps table.concat(). Each element counts as one Lua instruction, because joining empty
@@ -211,7 +235,7 @@ static int wrap_table_concat(lua_State *L)
 
     if (last > first && last - first < MOVES_MAX)
         sandbox_charge_unless_legacy(L, (size_t)(last - first));
-    return n_results;
+    return charge_result(L, n_results);
 }
 
 /* Wraps a table.sort() comparison function that is written in C, and counts each call as
@@ -269,7 +293,7 @@ static int wrap_unpack(lua_State *L)
  * has a name and a replacement function, or NULL to keep Lua's original. */
 static const luaL_Reg base_functions[] = {
     {"assert", call_and_charge_values},
-    {"error", NULL},
+    {"error", wrap_error},
     {"getmetatable", NULL},
     {"ipairs", NULL},
     {"pairs", sorted_pairs},
@@ -308,12 +332,12 @@ static const luaL_Reg string_functions[] = {
     {"gmatch", pattern_gmatch},
     {"gsub", pattern_gsub},
     {"len", NULL},
-    {"lower", NULL},
+    {"lower", wrap_string_conversion},
     {"match", pattern_match},
     {"rep", wrap_string_rep},
-    {"reverse", NULL},
-    {"sub", wrap_range_function},
-    {"upper", NULL},
+    {"reverse", wrap_string_conversion},
+    {"sub", wrap_string_sub},
+    {"upper", wrap_string_conversion},
     {NULL, NULL},
 };
 static const luaL_Reg table_functions[] = {

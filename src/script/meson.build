@@ -14,4 +14,5 @@ core_sources += files(
     'sandbox.c',
     'shebang.c',
     'struct.c',
+    is_lua_static ? 'static_lua.c' : 'shared_lua.c',
 )

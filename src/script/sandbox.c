@@ -3,6 +3,7 @@
 #include "script/sandbox.h"
 
 #include <lauxlib.h>
+#include <limits.h>
 #include <stdio.h>
 
 #include "base/coroutine.h"
@@ -14,8 +15,6 @@
 
 enum {
     COLLECTION_INTERVAL_BYTES_MIN = 1 << 20,
-    /* Lua's "step multiplier". One step of a collection then takes about a millisecond. */
-    COLLECTION_STEP_SIZE = 20000,
     /* Cost of one pcall() in Lua instructions, including catching an error. */
     STEPS_PER_PCALL = 20,
     /* Maximum number of times that xpcall() calls an error handler that keeps failing.
@@ -41,6 +40,16 @@ enum {
 
 static const struct sandbox_limits setup_limits = {.steps = SIZE_MAX, .bytes = LOAD_BYTES_MAX};
 
+/* The state with which a sandbox detects what a shared Lua has done; see catch_up(). */
+struct lua_watch {
+    const void *new_block; /* The last allocation, which may since have become a string. */
+    size_t new_block_bytes;
+    size_t collect_at_bytes; /* Lua changes its own copy of this value when it collects. */
+    int concat_register;     /* The register with the result of the last instruction's `..`. */
+    bool has_new_string;     /* A long string was created since the last hook or charge. */
+    bool is_growing_string_table;
+};
+
 struct sandbox {
     struct script_heap heap;
     struct script_meter meter;
@@ -53,6 +62,7 @@ struct sandbox {
      * enough memory", so the error text must be replaced. */
     bool is_out_of_work;
     lua_State *lua;
+    struct lua_watch watch;
 
     sandbox_work_fn *on_work; /* NULL unless the sandbox is borrowed. */
     void *work_arg;
@@ -186,7 +196,18 @@ static void schedule_collection(struct sandbox *b)
 
     if (interval > b->full_bytes - used) interval = b->full_bytes - used;
     if (interval < min && used + min > b->full_bytes) interval = min;
-    b->memory->collect_at_bytes = used + interval;
+    b->watch.collect_at_bytes = b->memory->collect_at_bytes = used + interval;
+}
+
+/* Applies the limits after a collection, and schedules the next. Returns false if the run ends. */
+static bool finish_collection(struct sandbox *b)
+{
+    if (b->memory->used_bytes > b->full_bytes) return refuse_memory(b, false);
+    /* The script has paid for the freed objects when it created them. */
+    if (!meter_charge_steps(&b->meter, b->memory->used_bytes / SANDBOX_COLLECTED_BYTES_PER_STEP))
+        return refuse_memory(b, true);
+    schedule_collection(b);
+    return true;
 }
 
 /* Ends the run in the same way as a refused allocation. */
@@ -213,11 +234,7 @@ void sandbox_collect_garbage(lua_State *L)
         internals_collect_step(L);
         report_work(b, WORK_PER_COLLECTION_STEP);
     } while (internals_is_collecting(L));
-    if (b->memory->used_bytes > b->full_bytes) throw_refusal(L, false);
-    /* The script has paid for the freed objects when it created them. */
-    if (!meter_charge_steps(&b->meter, b->memory->used_bytes / SANDBOX_COLLECTED_BYTES_PER_STEP))
-        throw_refusal(L, true);
-    schedule_collection(b);
+    if (!finish_collection(b)) internals_throw(L, LUA_ERRMEM);
 }
 
 /* The linker makes Lua call this function instead of luaC_step(); see internals.h. */
@@ -329,6 +346,76 @@ static void on_instruction_hook(lua_State *L, lua_Debug *frame)
     if (b->memory->used_bytes >= b->memory->collect_at_bytes) sandbox_collect_garbage(L);
 }
 
+/* A shared Lua creates strings and collects garbage without calling the sandbox. This function
+ * accounts for that work at the next call of the allocator or the hook, when the memory in use is
+ * still the same. Returns false if the run ends. */
+static bool catch_up(struct sandbox *b)
+{
+    struct lua_watch *w = &b->watch;
+    const size_t len = internals_new_string_len(b->lua, w->new_block, w->new_block_bytes);
+
+    w->new_block_bytes = 0;
+    if (len >= INTERNALS_SAMPLED_LEN && !b->meter.legacy) {
+        w->has_new_string = true;
+        meter_charge_string_lookup(&b->meter, len, 0);
+    }
+    if (internals_is_collecting(b->lua)) {
+        report_work(b, WORK_PER_ALLOCATION);
+        return true;
+    }
+    return b->memory->collect_at_bytes == w->collect_at_bytes || sandbox_was_aborted(b) ||
+           finish_collection(b);
+}
+
+/* The allocator callback for a shared Lua. */
+static void *watch_realloc(void *ctx, void *old, size_t size_old, size_t size)
+{
+    struct sandbox *b = ctx;
+    struct lua_watch *w = &b->watch;
+
+    if (b->lua == NULL) return sandbox_realloc(b, old, size_old, size);
+    if (size >= INTERNALS_REFUSED_BYTES || (!catch_up(b) && size > size_old)) return NULL;
+    /* Lua allocates a string before it chooses the bucket, so the table may grow here. */
+    if (size > size_old && internals_is_string_table_full(b->lua) && sandbox_is_borrowed(b) &&
+        !w->is_growing_string_table && !internals_is_collecting(b->lua)) {
+        w->is_growing_string_table = true;
+        internals_grow_string_table(b->lua, sandbox_report_work);
+        w->is_growing_string_table = false;
+    }
+    void *block = sandbox_realloc(b, old, size_old, size);
+    w->new_block = block;
+    w->new_block_bytes = block != NULL && old == NULL ? size : 0;
+    return block;
+}
+
+void sandbox_charge_built_string(lua_State *L, int at)
+{
+    if (!internals_is_lua_shared || sandbox_is_legacy(L) || lua_type(L, at) != LUA_TSTRING) return;
+    struct sandbox *b = sandbox_of(L);
+    const size_t len = lua_objlen(L, at);
+
+    if (!catch_up(b)) internals_throw(L, LUA_ERRMEM);
+    if (len >= INTERNALS_SAMPLED_LEN && !b->watch.has_new_string)
+        meter_charge_string_lookup(&b->meter, len, len);
+    b->watch.has_new_string = false;
+}
+
+/* The instruction hook for a shared Lua. */
+static void watch_instruction(lua_State *L, lua_Debug *frame)
+{
+    struct sandbox *b = sandbox_of(L);
+    struct lua_watch *w = &b->watch;
+
+    if (!catch_up(b)) internals_throw(L, LUA_ERRMEM);
+    if (w->concat_register > 0 && lua_getlocal(L, frame, w->concat_register) != NULL) {
+        sandbox_charge_built_string(L, -1);
+        lua_pop(L, 1);
+    }
+    w->has_new_string = false;
+    w->concat_register = lua_gethookcount(L) == 1 ? internals_concat_register(L) : 0;
+    on_instruction_hook(L, frame);
+}
+
 /* Makes a protected Lua call. Returns false if the call failed, with the error on top of
  * the stack. If the run was stopped by a limit, raises the error again, so that a script
  * cannot catch it. */
@@ -407,6 +494,7 @@ static void begin_run(struct sandbox *b, struct sandbox_limits limits)
     b->uncharged_bytes = limits.bytes;
     b->full_bytes = used + limits.bytes;
     b->memory->collect_at_bytes = first > 0 ? used + first + 1 : SIZE_MAX;
+    b->watch = (struct lua_watch){.collect_at_bytes = b->memory->collect_at_bytes};
     b->is_out_of_work = false;
     meter_begin_run(&b->meter, limits.steps);
 }
@@ -417,9 +505,14 @@ static bool call_with_limits(struct sandbox *b, struct sandbox_limits limits, lu
     char text[ERROR_TEXT_MAX];
 
     begin_run(b, limits);
-    if (lua_cpcall(b->lua, f, arg) == 0) return true;
+    const bool has_returned = lua_cpcall(b->lua, f, arg) == 0;
+    /* A borrowed run has already written its reply, and no other server repeats the run. */
+    if (has_returned && (!internals_is_lua_shared || sandbox_is_borrowed(b) || catch_up(b)))
+        return true;
     if (b->is_out_of_work)
         buf_putf(why, "%s", describe_work_limit(&b->meter, text));
+    else if (has_returned)
+        buf_putf(why, "not enough memory");
     else
         append_error(b->lua, why);
     return false;
@@ -531,17 +624,27 @@ static int on_panic(lua_State *L)
     check_failed("every Lua error is caught", __FILE__, __LINE__);
 }
 
+static void create_lua_state(struct sandbox *b)
+{
+    const bool is_shared = internals_is_lua_shared;
+
+    b->meter.hook = is_shared ? watch_instruction : on_instruction_hook;
+    b->lua = lua_newstate(is_shared ? watch_realloc : sandbox_realloc, b);
+    check(b->lua != NULL);
+    lua_atpanic(b->lua, on_panic);
+    /* A shared Lua must collect in one step, and leave the schedule to catch_up(). */
+    lua_gc(b->lua, LUA_GCSETSTEPMUL, is_shared ? 0 : INTERNALS_COLLECTION_STEP_SIZE);
+    if (is_shared) lua_gc(b->lua, LUA_GCSETPAUSE, INT_MAX);
+}
+
 struct sandbox *sandbox_new(struct mem *mem, bool legacy)
 {
     struct sandbox *b = mem_alloc_zeroed(mem, sizeof *b);
 
     b->heap = script_heap_new(mem);
-    b->meter = (struct script_meter){.hook = on_instruction_hook, .legacy = legacy};
+    b->meter = (struct script_meter){.legacy = legacy};
     b->uncharged_bytes = LOAD_BYTES_MAX;
-    b->lua = lua_newstate(sandbox_realloc, b);
-    check(b->lua != NULL);
-    lua_atpanic(b->lua, on_panic);
-    lua_gc(b->lua, LUA_GCSETSTEPMUL, COLLECTION_STEP_SIZE);
+    create_lua_state(b);
     b->memory = internals_memory(b->lua);
     begin_run(b, setup_limits);
     check(lua_cpcall(b->lua, internals_verify_layout, NULL) == 0);

@@ -104,6 +104,9 @@ void sandbox_extend_limits(lua_State *L, size_t steps, uint64_t ns);
 /* Like sandbox_charge_steps(), but does nothing in a sandbox that imitates older sennit releases
  * (sandbox_new()). Use this for work that those releases do not count. */
 void sandbox_charge_unless_legacy(lua_State *L, size_t steps);
+/* Charges for building the string at stack index `at`, if that string already existed. Does nothing
+ * with a static Lua, where the sandbox sees every string lookup. */
+void sandbox_charge_built_string(lua_State *L, int at);
 /* Charges the script's instruction limit for a traversal of the table at stack index
  * `at`, including the table's free slots. */
 void sandbox_charge_traversal(lua_State *L, int at);

@@ -24,6 +24,8 @@ from package import write_prebuilt_compiler
 from roots import SOURCE, UNSHARE, copy_source, run
 
 pytestmark = pytest.mark.long
+each_image = pytest.mark.parametrize("image", ["bookworm", "trixie"], indirect=True,
+                                     ids=["default", "trixie"])
 
 
 class Image:
@@ -51,7 +53,10 @@ class Image:
 
 
 @pytest.fixture(scope="module")
-def image(roots, scratch):
+def image(roots, scratch, request):
+    suite = getattr(request, "param", "bookworm")
+    scratch = scratch / f"image-{suite}-{request.module.__name__}"
+
     def buildah(*args):
         return run(*UNSHARE, "--mount-proc", "buildah", "--storage-driver=vfs",
                    f"--root={scratch}/images", f"--runroot={scratch}/run", *args,
@@ -59,7 +64,7 @@ def image(roots, scratch):
 
     copy_source(scratch / "context")
     buildah("from", "--name=base", "scratch")
-    buildah("add", "base", roots.minimal("bookworm").path, "/")
+    buildah("add", "base", roots.minimal(suite).path, "/")
     buildah("run", "--isolation=chroot", "base", "sh", "-c", "rm -r /var/lib/apt/lists/*")
     buildah("config", "--env=PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
             "base")
@@ -68,7 +73,8 @@ def image(roots, scratch):
         buildah("add", "base", scratch / "prebuilt", "/prebuilt")
         buildah("config", "--env=CC=/prebuilt/cc", "base")
     buildah("commit", "--rm", "base", "localhost/debian")
-    noopt = "noopt" in os.environ.get("DEB_BUILD_OPTIONS", "")
+    # The package of Debian 13 already tests an optimized build, in the same slice.
+    noopt = "noopt" in os.environ.get("DEB_BUILD_OPTIONS", "") or suite == "trixie"
     buildah("build", "--isolation=chroot", "--network=host", "--pull-never", "--format=docker",
             "--build-arg=BASE=localhost/debian",
             *(["--build-arg=MESON_OPTIONS=-Dwhole=false -Doptimization=0"] if noopt else []),
@@ -112,6 +118,7 @@ def assert_hardened(network, name, login, dns_names):
             assert client.recv(100).startswith(b"-NOAUTH")
 
 
+@each_image
 def test_the_image_has_no_compiler_and_refuses_to_run_without_a_password(image, work, network,
                                                                          keep):
     assert image.uid != 0 and not (image.root / "usr/bin/gcc").exists()
@@ -121,6 +128,7 @@ def test_the_image_has_no_compiler_and_refuses_to_run_without_a_password(image, 
     assert server.process.wait(60) == 2 and "there is no password" in server.log()
 
 
+@each_image
 def test_the_compose_file_forms_a_cluster(image, work, network, keep):
     project = shutil.copytree(SOURCE / "packaging/container", work / "project",
                               ignore=shutil.ignore_patterns("cluster", "secrets"))

@@ -27,6 +27,18 @@ def test_wrong_arguments_are_refused_before_the_build(args, message):
     assert done.returncode == 2 and message in done.stderr
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("name, version, message", [
+    ("rocksdb", "7.7.8", "sennit needs RocksDB 7.8 or later, but found 7.7.8"),
+    ("libcurl", "7.9.8", "sennit needs libcurl 7.88 or later, but found 7.9.8"),
+])
+def test_an_old_library_is_refused_before_the_build(name, version, message, tmp_path):
+    (tmp_path / f"{name}.pc").write_text(f"Name: {name}\nDescription: old\nVersion: {version}\n")
+    done = subprocess.run(["meson", "setup", tmp_path / "build", SOURCE], capture_output=True,
+                          text=True, env=dict(os.environ, PKG_CONFIG_PATH=str(tmp_path)))
+    assert done.returncode == 1 and message in done.stdout
+
+
 def test_an_existing_config_file_is_kept(tmp_path):
     sample, config, link = (tmp_path / name for name in ("sample", "etc/sennit.conf", "link"))
     link.symlink_to(tmp_path / "not mounted")

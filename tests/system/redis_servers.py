@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Runs real Redis and Valkey servers. scripts/redis-versions.sh installs all but Debian's."""
+"""Runs real Redis and Valkey servers. scripts/redis-versions.sh installs most of them."""
+import functools
 import os
 import shutil
 import socket
@@ -11,14 +12,19 @@ import pytest
 from cluster import free_port, wait_until
 from wire import Conn
 
-DEBIAN = "redis-7.0"
+DEBIAN = "redis-7.0"  # The release in Debian 12.
 CURRENT = [DEBIAN, "redis-8.8", "valkey-9.1"]
 ALL = ["redis-6.2", DEBIAN, "redis-7.2", "redis-7.4", "redis-8.8", "valkey-9.1"]
 
 
+@functools.cache
+def system_has_redis_7_0():
+    return b" v=7.0." in subprocess.check_output(["redis-server", "--version"])
+
+
 def program_of(release, name=None):
     """Returns the server program of a release, or skips the test if it is not installed."""
-    if release == DEBIAN:
+    if release == DEBIAN and system_has_redis_7_0():
         return "redis-server"
     root = os.environ.get("SENNIT_REDIS_VERSIONS", os.path.expanduser("~/.cache/sennit"))
     path = os.path.join(root, release, "bin", name or release.split("-")[0] + "-server")

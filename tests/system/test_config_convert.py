@@ -75,7 +75,7 @@ class Converted:
 
 def stock_file(release):
     root = os.path.dirname(os.path.dirname(program_of(release)))
-    path = "/etc/redis/redis.conf" if release == DEBIAN else f"{root}/etc/redis.conf"
+    path = f"{root}/etc/redis.conf" if root else "/etc/redis/redis.conf"
     if not os.access(path, os.R_OK):
         pytest.skip(f"cannot read {path}")
     with open(path) as f:

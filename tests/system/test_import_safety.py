@@ -11,7 +11,7 @@ import pytest
 from cluster import free_port, wait_until
 from live_migration import Import, Link, info, is_mirror, run_import, wait_imported
 from preload import build_preload
-from redis_servers import ALL, DEBIAN, Redis
+from redis_servers import ALL, DEBIAN, Redis, program_of
 from test_errnos import Refusals
 from test_live_migration import FOLLOWING, following, populate, resynchronizations
 from wire import Conn
@@ -122,7 +122,7 @@ def test_sentinel_does_not_promote_the_import(sennit, redis, tmp_path):
         with Conn(port) as c:
             return c("SENTINEL", *command)
 
-    with following(redis, sennit), subprocess.Popen(["redis-server", config, "--sentinel"],
+    with following(redis, sennit), subprocess.Popen([program_of(DEBIAN), config, "--sentinel"],
                                                     stdout=subprocess.DEVNULL) as sentinel:
         try:
             wait_until(lambda: ask("REPLICAS", "old"))

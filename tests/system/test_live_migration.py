@@ -16,7 +16,7 @@ from certs import Authority
 from cluster import free_port, wait_until
 from live_migration import (Fault, Import, Link, Writer, address, has_imported, info, is_mirror,
                             run_import, wait_imported)
-from redis_servers import CURRENT, DEBIAN, Redis
+from redis_servers import CURRENT, DEBIAN, Redis, program_of
 from wire import Conn
 
 RELEASES = [*CURRENT, pytest.param("redis-6.2", marks=pytest.mark.long)]
@@ -411,7 +411,7 @@ def test_the_switch_is_refused_under_sentinel(sennit, redis, tmp_path):
     port, config = free_port(), tmp_path / "sentinel.conf"
     config.write_text(f"port {port}\nbind 127.0.0.1\ndir {tmp_path}\n"
                       f"sentinel monitor old 127.0.0.1 {redis.port} 1\n")
-    with subprocess.Popen(["redis-server", config, "--sentinel"],
+    with subprocess.Popen([program_of(DEBIAN), config, "--sentinel"],
                           stdout=subprocess.DEVNULL) as sentinel:
         try:
             wait_until(lambda: b"name=sentinel-" in redis.ask("CLIENT", "LIST", "TYPE", "normal"))

@@ -4,6 +4,7 @@ import collections
 import json
 import os
 import random
+import subprocess
 import threading
 
 import pytest
@@ -44,6 +45,15 @@ def check_restore(source, url, keyspace, env, *args):
     assert done.returncode == 0, done.stderr
     assert contents(source, name) == contents(source, keyspace)
     write(source, f"KEYSPACE DROP {name}")
+
+
+def test_an_old_libcurl_is_refused(source, s3, tmp_path):
+    subprocess.run(["cc", "-shared", "-fPIC", "-xc", "-", "-o", "libcurl.so.4"], input="""
+        struct { int age; const char *text; unsigned number; } version = {0, "7.87.0", 0x075700};
+        void *curl_version_info(int age) { return &version; }""", text=True, check=True,
+                   cwd=tmp_path)
+    refused(back_up(source, s3.url("old"), "small", s3.env(LD_LIBRARY_PATH=str(tmp_path))),
+            "S3 needs libcurl", "version 7.87.0 is too old; install 7.88 or later")
 
 
 @pytest.mark.parametrize("libcurl", ["system", "8.14"])

@@ -1,5 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """The time limit of scripts follows their real cost. The tests measure the server's CPU time."""
+import pathlib
+
 import pytest
 
 import sites
@@ -119,6 +121,8 @@ def test_a_library_may_make_garbage_while_it_loads(patient):
 def test_similar_long_strings_do_not_collide(make_cluster):
     """Lua's own hash function skips the bytes in which these jobs differ, and takes over 4 s."""
     server = make_cluster(1, args=["--busy-reply-threshold", str(1500 * slowdown())])[0]
+    if "liblua5" in pathlib.Path(f"/proc/{server.process.pid}/maps").read_text():
+        pytest.skip("a shared Lua keeps its own hash function")
     jobs = [f'{{"class":"SendMail","queue":"default","args":[{100000 + i}],"note":"{"x" * 174}"}}'
             for i in range(30000)]
     assert server.ask("RPUSH", "jobs", *jobs) == 30000

@@ -4,7 +4,10 @@
 
 #include <dlfcn.h>
 #include <stdbool.h>
+#include <stdio.h>
 #include <string.h>
+
+enum { VERSION_MIN = 0x075800 }; /* 7.88.0, as in meson.build. */
 
 /* ISO C has no conversion from void * to a function pointer, so the address is copied. */
 static bool find_function(void *library, const char *name, void *function)
@@ -29,6 +32,19 @@ static bool find_functions(void *library, struct curl_library *f)
            find_function(library, "curl_slist_free_all", &f->list_free);
 }
 
+/* The library at run time can be older than the one that the build has checked. */
+static bool is_new_enough(void *library, const char **problem)
+{
+    static char text[100];
+    __typeof__(curl_version_info) *version_info;
+
+    if (!find_function(library, "curl_version_info", &version_info)) return true;
+    const curl_version_info_data *info = version_info(CURLVERSION_FIRST);
+    snprintf(text, sizeof text, "version %s is too old; install 7.88 or later", info->version);
+    *problem = text;
+    return info->version_num >= VERSION_MIN;
+}
+
 const struct curl_library *curl_library_load(const char **problem)
 {
     static struct curl_library functions;
@@ -36,6 +52,7 @@ const struct curl_library *curl_library_load(const char **problem)
 
     if (is_loaded) return &functions;
     void *library = dlopen("libcurl.so.4", RTLD_NOW | RTLD_LOCAL);
+    if (library != NULL && !is_new_enough(library, problem)) return NULL;
     if (library == NULL || !find_functions(library, &functions)) {
         *problem = dlerror();
         return NULL;

@@ -38,6 +38,7 @@ long_packages=(
     zsh fish
     debootstrap systemd-container buildah git
     prometheus-redis-exporter
+    containerd runc containernetworking-plugins nftables # For the nodes of Kubernetes.
     fonts-inter pngquant # For the screenshot of the dashboard.
 )
 bench_packages=(

@@ -1,5 +1,16 @@
 # SPDX-License-Identifier: Apache-2.0
+# Do not edit. tools/manifest.sh generates this file from the Helm chart beside it.
 # Three servers. docs/operations/install.md shows how to set the image and create the Secrets.
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: sennit
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: sennit
 ---
 # Gives each pod a DNS name. The names must resolve before the pods are ready, because a pod becomes
 # ready only after it has reached the other pods.
@@ -29,16 +40,6 @@ spec:
     - {name: client, port: 6379}
     - {name: http, port: 8379}
 ---
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: sennit
-spec:
-  maxUnavailable: 1
-  selector:
-    matchLabels:
-      app.kubernetes.io/name: sennit
----
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -60,6 +61,11 @@ spec:
       automountServiceAccountToken: false
       # The service links of a service named sennit would be variables such as SENNIT_PORT.
       enableServiceLinks: false
+      securityContext:
+        runAsNonRoot: true
+        fsGroup: 10001
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: {type: RuntimeDefault}
       terminationGracePeriodSeconds: 60
       affinity:
         podAntiAffinity:
@@ -70,14 +76,14 @@ spec:
                 labelSelector:
                   matchLabels:
                     app.kubernetes.io/name: sennit
-      securityContext:
-        runAsNonRoot: true
-        fsGroup: 10001
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: {type: RuntimeDefault}
       containers:
         - name: sennit
           image: sennit:0.5.0
+          imagePullPolicy: IfNotPresent
+          securityContext:
+            readOnlyRootFilesystem: true
+            allowPrivilegeEscalation: false
+            capabilities: {drop: [ALL]}
           env:
             - name: SENNIT_NAME
               valueFrom:
@@ -103,11 +109,12 @@ spec:
             - {name: http, containerPort: 8379}
             - {name: peer, containerPort: 16379}
           # Unlike httpGet, `sennit probe` works both with and without TLS.
+          # On a busy node, the runtime can take seconds to start the command.
           # The startup probe allows an hour for opening a large data directory.
           startupProbe:
             exec: {command: [sennit, probe, live]}
             periodSeconds: 2
-            timeoutSeconds: 2
+            timeoutSeconds: 5
             failureThreshold: 1800
           livenessProbe:
             exec: {command: [sennit, probe, live]}
@@ -117,7 +124,7 @@ spec:
           readinessProbe:
             exec: {command: [sennit, probe, ready]}
             periodSeconds: 2
-            timeoutSeconds: 2
+            timeoutSeconds: 5
           # A ready pod may still lag, so a pod that is stopped first lets the replicas catch up.
           # The admin socket needs no login and no certificate.
           lifecycle:
@@ -125,20 +132,23 @@ spec:
               exec:
                 command: [sennit, cluster, wait, --timeout, 45s, --server, /data/admin.sock]
           resources:
-            requests: {cpu: "1", memory: 2Gi}
-            limits: {memory: 2Gi}
-          securityContext:
-            readOnlyRootFilesystem: true
-            allowPrivilegeEscalation: false
-            capabilities: {drop: [ALL]}
+            limits:
+              memory: 2Gi
+            requests:
+              cpu: "1"
+              memory: 2Gi
           volumeMounts:
             - {name: data, mountPath: /data}
             - {name: secrets, mountPath: /etc/sennit, readOnly: true}
+            # A restore, and the verification of a backup or standby, rebuild the keys here.
+            - {name: tmp, mountPath: /var/tmp}
       volumes:
         - name: secrets
           secret:
             secretName: sennit
             defaultMode: 288  # 0440
+        - name: tmp
+          emptyDir: {}
   volumeClaimTemplates:
     - metadata:
         name: data
@@ -151,27 +161,33 @@ spec:
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: sennit-init
+  # A Job cannot be changed, so its name depends on its content.
+  name: sennit-init-da132562
 spec:
-  # A Job cannot be changed, so it must be gone before a new image is applied.
   ttlSecondsAfterFinished: 600
   template:
     spec:
-      restartPolicy: OnFailure
       automountServiceAccountToken: false
+      # The service links of a service named sennit would be variables such as SENNIT_PORT.
       enableServiceLinks: false
       securityContext:
         runAsNonRoot: true
         fsGroup: 10001
+        fsGroupChangePolicy: OnRootMismatch
         seccompProfile: {type: RuntimeDefault}
+      restartPolicy: OnFailure
       containers:
         - name: init
           image: sennit:0.5.0
-          args: [cluster, init, --wait, --profile, /etc/sennit/profile]
+          imagePullPolicy: IfNotPresent
           securityContext:
             readOnlyRootFilesystem: true
             allowPrivilegeEscalation: false
             capabilities: {drop: [ALL]}
+          args: [cluster, init, --wait, --profile, /etc/sennit/profile]
+          resources:
+            requests: {cpu: 10m, memory: 128Mi}
+            limits: {memory: 128Mi}
           volumeMounts:
             - {name: secrets, mountPath: /etc/sennit, readOnly: true}
       volumes:

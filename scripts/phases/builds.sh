@@ -25,6 +25,7 @@ phase_downloads() {
     done
     scripts/redis-versions.sh
     scripts/s3-servers.sh
+    scripts/kubernetes.sh
 }
 
 build_without_warning() {

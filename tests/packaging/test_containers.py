@@ -1,15 +1,14 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Builds the image, and starts clusters from the Compose file and the Kubernetes manifests.
+"""Builds the image, and starts a cluster from the Compose file.
 
-No container engine or Kubernetes cluster is involved. buildah builds the Dockerfile on a minimal
-Debian root. The tests read each container's command, environment and mounts from the files, and run
-the container with systemd-nspawn: as the image's user, with a read-only root, without io_uring, and
-in its own network namespace. A hosts file takes the place of DNS.
+No container engine is involved. buildah builds the Dockerfile on a minimal Debian root. The tests
+read each container's command, environment and mounts from the file, and run the container with
+systemd-nspawn: as the image's user, with a read-only root, without io_uring, and in its own network
+namespace. A hosts file takes the place of DNS.
 """
-import base64
+import functools
 import json
 import os
-import re
 import shutil
 import socket
 import ssl
@@ -54,8 +53,12 @@ class Image:
 
 @pytest.fixture(scope="module")
 def image(roots, scratch, request):
-    suite = getattr(request, "param", "bookworm")
-    scratch = scratch / f"image-{suite}-{request.module.__name__}"
+    return build_image(roots, scratch, getattr(request, "param", "bookworm"))
+
+
+@functools.cache  # test_kubernetes.py uses the same image.
+def build_image(roots, scratch, suite):
+    scratch = scratch / f"image-{suite}"
 
     def buildah(*args):
         return run(*UNSHARE, "--mount-proc", "buildah", "--storage-driver=vfs",
@@ -160,81 +163,3 @@ def test_the_compose_file_forms_a_cluster(image, work, network, keep):
         assert_hardened(network, "s2", login, ["s2", "localhost", "127.0.0.1"])
         assert "io_uring" not in servers[0].exec("ls", "-l", "/proc/1/fd")
         assert [server.stop() for server in servers] == [0, 0, 0]
-
-
-def environment(container, fields):
-    """Returns a container's variables, with $(NAME) expanded as Kubernetes does."""
-    env = {}
-    for entry in container.get("env", []):
-        if "valueFrom" in entry:
-            env[entry["name"]] = fields[entry["valueFrom"]["fieldRef"]["fieldPath"]]
-        else:
-            env[entry["name"]] = re.sub(r"\$\((\w+)\)", lambda m: env[m[1]], entry["value"])
-    return env
-
-
-def secret_volume(path, secret, mode=0o400, group=0):
-    """Writes the files of a Secret with the owner and mode that Kubernetes gives them."""
-    path.mkdir()
-    for key, value in secret["data"].items():
-        (path / key).write_bytes(base64.b64decode(value))
-        (path / key).chmod(mode)
-        os.chown(path / key, 0, group)
-    return path
-
-
-def test_the_kubernetes_manifests_form_a_cluster(image, work, network, keep):
-    objects = yaml.safe_load_all((SOURCE / "packaging/kubernetes/sennit.yaml").read_text())
-    spec = {item["kind"]: item["spec"] for item in objects}
-    stateful, job = spec["StatefulSet"]["template"]["spec"], spec["Job"]["template"]["spec"]
-    names = [f"sennit-{i}" for i in range(spec["StatefulSet"]["replicas"])]
-    service = spec["StatefulSet"]["serviceName"]
-    run_setup(work, "setup --kubernetes")
-    secrets = {item["metadata"]["name"]: item for item in
-               yaml.safe_load_all((work / "cluster/secret.yaml").read_text())}
-    login = secret_volume(work / "app", secrets["sennit-app"])
-    write_hosts(work / "hosts", network,
-                {name: [f"{name}.{service}.shop.svc", f"{name}.{service}"] for name in names})
-
-    def start(name, pod):
-        container, = pod["containers"]
-        volumes = work / name
-        if not volumes.exists():
-            (volumes / "data/lost+found").mkdir(parents=True)
-            os.chown(volumes / "data", 0, pod["securityContext"]["fsGroup"])
-            (volumes / "data").chmod(0o2775)
-            source, = (volume["secret"] for volume in pod["volumes"])
-            secret_volume(volumes / "secrets", secrets[source["secretName"]],
-                          source["defaultMode"], pod["securityContext"]["fsGroup"])
-        mounts = {mount["mountPath"]: volumes / mount["name"]
-                  for mount in container["volumeMounts"]}
-        env = environment(container, {"metadata.name": name, "metadata.namespace": "shop"})
-        return keep(image.start(network, name, container.get("args"), env,
-                                {**mounts, "/etc/hosts": work / "hosts"}))
-
-    def probe(name, kind):
-        container, = stateful["containers"]
-        return succeeds(pods[name].exec, *container[kind]["exec"]["command"])
-
-    pods = {name: start(name, stateful) for name in names}
-    for name in names:
-        wait_until(lambda: probe(name, "startupProbe"), 60)
-        assert (probe(name, "livenessProbe"), probe(name, "readinessProbe")) == (True, False)
-    assert start("init", job).process.wait(120) == 0
-    wait_healthy(pods["sennit-0"])
-    assert redis_cli(network, "sennit-1", login, "SET", "greeting", "hello") == "OK"
-    assert_hardened(network, "sennit-1", login,
-                    ["sennit", "sennit.shop", "sennit.shop.svc", "sennit.shop.svc.cluster.local",
-                     f"sennit-1.{service}.shop.svc", f"sennit-7.{service}.shop.svc.cluster.local"])
-
-    # The first pod loses its volume, and the init job runs again while that pod starts.
-    pre_stop = stateful["containers"][0]["lifecycle"]["preStop"]["exec"]["command"]
-    assert "warning" not in pods["sennit-0"].exec(*pre_stop)
-    assert pods["sennit-0"].stop() == 0
-    shutil.rmtree(work / "sennit-0")
-    pods["sennit-0"] = start("sennit-0", stateful)
-    assert start("init", job).process.wait(120) == 0
-    wait_healthy(pods["sennit-0"])
-    for name in names:
-        wait_until(lambda: probe(name, "readinessProbe"), 60)
-        assert redis_cli(network, name, login, "GET", "greeting") == "hello"

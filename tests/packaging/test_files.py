@@ -19,6 +19,8 @@ def test_all_packages_have_the_version_of_the_program():
     version = re.search(r"\d+\.\d+\.\d+", run(SENNIT, "--version"))[0]
     assert (SOURCE / "debian/changelog").read_text().startswith(f"sennit ({version}) ")
     assert set(re.findall(r"image: sennit:(.*)", MANIFESTS.read_text())) == {version}
+    chart = yaml.safe_load((MANIFESTS.parent / "chart/Chart.yaml").read_text())
+    assert chart["version"] == chart["appVersion"] == version
 
 
 def test_the_debian_package_lists_the_libraries_that_the_server_needs():
@@ -115,7 +117,7 @@ def check_manifests(text):
 
 
 def test_the_manifests_match_the_kubernetes_schema_and_each_other():
-    peers, clients, budget, servers, _ = check_manifests(MANIFESTS.read_text())
+    budget, peers, clients, servers, _ = check_manifests(MANIFESTS.read_text())
     assert servers.spec.template.metadata.labels == servers.spec.selector.match_labels == \
         peers.spec.selector == clients.spec.selector == budget.spec.selector.match_labels
     assert servers.spec.service_name == peers.metadata.name

@@ -1,0 +1,1 @@
+../../../monitoring/sennit.rules.yml

@@ -2,7 +2,6 @@
 /* Prints command_index.inc, the perfect hash table in which the server looks up command
  * names. The program tries seeds for command_hash() until no two names collide, starting
  * with the smallest table. It runs during the build, so it links no server code. */
-#include <assert.h>
 #include <stdint.h>
 #include <stdio.h>
 #include <string.h>

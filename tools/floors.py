@@ -26,7 +26,7 @@ ROW = re.compile(r"^\| (`[^|]*`) \| ")
 INCLUDE = re.compile(r'^\s*#\s*include\s*([<"])([^>"]+)[>"]')
 NOT_CODE = re.compile(r"""/\*.*?\*/|"(?:\\.|[^"\\\n])*"|'(?:\\.|[^'\\\n])'""", re.S)
 # These rely on the layout of clang-format: a definition and its braces start in the first column.
-DEFINITION = re.compile(r"^(static )?(?:\w[^;{}()=\n]*?[ *])?(\w+)"
+DEFINITION = re.compile(r"^(?:\[\[noreturn\]\] )?(static )?(?:\w[^;{}()=\n]*?[ *])?(\w+)"
                         r"(?:\([^;{}]*\)\n\{|(?:\[\w*\])? =)", re.M)
 HEADER_CODE = re.compile(r"^\{.*?^\}|^#define(?:[^\n]*\\\n)*[^\n]*", re.S | re.M)
 NAME = re.compile(r"(?<![.>\w])(?<!struct )(?<!enum )[a-z]\w+")
@@ -36,7 +36,7 @@ NAME = re.compile(r"(?<![.>\w])(?<!struct )(?<!enum )[a-z]\w+")
 WORLD = "host"
 PURE_SYSTEM = {
     "assert.h", "errno.h", "inttypes.h", "limits.h", "math.h", "float.h", "stdalign.h",
-    "stdarg.h", "stdbool.h", "stddef.h", "stdint.h", "stdio.h", "stdlib.h", "string.h",
+    "stdarg.h", "stdckdint.h", "stddef.h", "stdint.h", "stdio.h", "stdlib.h", "string.h",
     "xxhash.h", "openssl/sha.h", "lua.h", "lauxlib.h", "lualib.h", "lua-bitop.h",
     "http_parser.h", "openssl/evp.h", "zstd.h", "zstd_errors.h", "setjmp.h", "emmintrin.h",
     "wmmintrin.h", "pcre2.h",

@@ -38,7 +38,7 @@ static bool is_export_file_name(const char *name)
  * handler calls this function. */
 static void delete_export_files(const struct export_dir *d)
 {
-    _Alignas(struct dirent64) char entries[4096];
+    alignas(struct dirent64) char entries[4096];
     ssize_t len;
 
     lseek(d->fd, 0, SEEK_SET);

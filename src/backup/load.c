@@ -2,6 +2,8 @@
 /* Turns the records of a backup's shard file into calls of the loader. */
 #include "backup/load.h"
 
+#include <stdckdint.h>
+
 #include "base/glob/glob.h"
 #include "base/minmax.h"
 #include "data/rdb/dump.h"
@@ -26,7 +28,7 @@ int64_t backup_load_expiry_ms(const struct backup_loader *b, int64_t stored_ms)
 {
     int64_t ms;
 
-    if (stored_ms == 0 || __builtin_add_overflow(stored_ms, b->ttl_shift_ms, &ms)) return stored_ms;
+    if (stored_ms == 0 || ckd_add(&ms, stored_ms, b->ttl_shift_ms)) return stored_ms;
     return max_i64(ms, 1);
 }
 

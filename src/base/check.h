@@ -5,9 +5,6 @@
  * be rejected with an error, never with check(). */
 #pragma once
 
-#include <assert.h>
-#include <stdbool.h>
-
 #if defined(__GNUC__)
 #define LIKELY(x) (__builtin_expect(!!(x), 1))
 #define UNLIKELY(x) (__builtin_expect(!!(x), 0))
@@ -29,4 +26,4 @@
 
 /* Reports a failed assertion, with its location and any recent history, and aborts. The
  * host, the simulator and the unit tests each define this function. */
-_Noreturn void check_failed(const char *what, const char *file, int line);
+[[noreturn]] void check_failed(const char *what, const char *file, int line);

@@ -7,11 +7,11 @@
  *     struct job *oldest = CONTAINER_OF(queue.first, struct job, link); */
 #pragma once
 
-#include <stdbool.h>
 #include <stddef.h>
 
 /* Returns the struct of type `type_` whose member `field_` is at address `at_`. */
-#define CONTAINER_OF(at_, type_, field_) ((type_ *)(void *)((char *)(at_)-offsetof(type_, field_)))
+#define CONTAINER_OF(at_, type_, field_)                                                           \
+    ((type_ *)(void *)((char *)(at_) - offsetof(type_, field_)))
 
 struct dlist_link {
     struct dlist_link *next, *prev;

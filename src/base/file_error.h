@@ -11,8 +11,6 @@
  * trusted. */
 #pragma once
 
-#include <stdbool.h>
-
 /* Returns a description of the error for use inside a sentence, such as "no space is left
  * on the disk". An errno that file operations do not produce gets a generic text. */
 const char *file_error_text(int error);

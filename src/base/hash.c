@@ -84,7 +84,7 @@ static const uint16_t crc16_table[4][256] = {
 
 static uint16_t crc16(const uint8_t *at, size_t len)
 {
-    const uint16_t(*t)[256] = crc16_table;
+    const uint16_t (*t)[256] = crc16_table;
     uint16_t crc = 0;
 
     for (; len >= 4; at += 4, len -= 4)

@@ -2,8 +2,6 @@
 /* A binary min-heap with intrusive nodes; see heap.h. */
 #include "base/heap.h"
 
-#include <stdbool.h>
-
 #include "base/check.h"
 
 enum { HEAP_CAP_MIN = 16 };

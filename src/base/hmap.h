@@ -6,7 +6,6 @@
  * addresses, so simulator runs are repeatable. */
 #pragma once
 
-#include <stdbool.h>
 #include <stdint.h>
 
 #include "base/mem.h"

@@ -9,7 +9,6 @@
  * a restore. */
 #pragma once
 
-#include <stdbool.h>
 #include <stdint.h>
 
 #include "base/check.h"

@@ -9,7 +9,6 @@
  * The caller frees each allocation, and must pass the size that was requested. */
 #pragma once
 
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

@@ -7,7 +7,6 @@
  * against sim/mutant.def and the unit tests. */
 #pragma once
 
-#include <stdbool.h>
 #include <string.h>
 
 /* Tests a flag with which a caller passes a mutant to an algorithm that has no configuration. */

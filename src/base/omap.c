@@ -2,7 +2,6 @@
 /* The B+tree that implements the ordered map in omap.h. */
 #include "base/omap.h"
 
-#include <assert.h>
 #include <stdint.h>
 #include <string.h>
 

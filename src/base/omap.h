@@ -17,7 +17,6 @@
  * The map owns its nodes, but not the values. */
 #pragma once
 
-#include <stdbool.h>
 #include <stdint.h>
 
 #include "base/mem.h"

@@ -3,8 +3,6 @@
  * caller's bytes, so the caller's pointer is also a valid pointer for the parent. */
 #include "base/temporary.h"
 
-#include <stdalign.h>
-
 #include "base/check.h"
 
 struct trailer {

@@ -11,8 +11,6 @@
  * temporary allocator (temporary.h). */
 #pragma once
 
-#include <stdbool.h>
-
 struct unwind {
     struct unwind_point *innermost; /* NULL outside unwind_try(). */
 };
@@ -20,4 +18,4 @@ struct unwind {
 /* Calls run(arg). Returns false if the call has ended through unwind_throw(). */
 bool unwind_try(struct unwind *u, void (*run)(const void *arg), const void *arg);
 /* Makes the innermost unwind_try() of `u` return false. There must be one. */
-_Noreturn void unwind_throw(struct unwind *u);
+[[noreturn]] void unwind_throw(struct unwind *u);

@@ -37,7 +37,7 @@ static const char *parse_socket_path(struct bytes text, struct endpoint *out)
 
 const char *address_list_add(struct address_list *list, struct bytes text)
 {
-    _Static_assert(LINK_SERVERS_MAX == 256, "the error names the limit");
+    static_assert(LINK_SERVERS_MAX == 256, "the error names the limit");
     if (list->n == LINK_SERVERS_MAX) return "may have at most 256 addresses";
     struct endpoint *address = &list->at[list->n++];
     if (address_is_socket_path(text)) return parse_socket_path(text, address);

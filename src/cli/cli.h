@@ -6,8 +6,6 @@
  * exit code: 0 for success, 1 for a failure, 2 for a usage error. */
 #pragma once
 
-#include <stdbool.h>
-
 #include "libclient/arg_list.h"
 #include "libclient/cluster_link.h"
 #include "libclient/credentials.h"

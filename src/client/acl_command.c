@@ -169,9 +169,7 @@ void acl_command(struct server *s, struct client *c, const struct command *comma
     switch ((int)command->id) {
 #define COMMAND(...)
 #define ACL_COMMAND(id, name, arity, keys, handler, ...)                                           \
-    case COMMAND_##id:                                                                             \
-        handler;                                                                                   \
-        break;
+    case COMMAND_##id: handler; break;
 #include "data/commands/command.def"
 #undef COMMAND
     default: check(false);

@@ -420,9 +420,7 @@ void session_client_command(struct server *s, struct client *c, const struct com
     switch ((int)command->id) {
 #define COMMAND(...)
 #define CLIENT_COMMAND(id, name, arity, keys, handler, ...)                                        \
-    case COMMAND_##id:                                                                             \
-        handler;                                                                                   \
-        return;
+    case COMMAND_##id: handler; return;
 #include "data/commands/command.def"
 #undef COMMAND
     }

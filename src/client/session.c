@@ -194,17 +194,11 @@ static void call_handler(struct server *s, struct client *c, const struct comman
     switch ((int)command->id) {
 #define COMMAND(...)
 #define SESSION_COMMAND(id, name, arity, keys, handler, ...)                                       \
-    case COMMAND_##id:                                                                             \
-        handler;                                                                                   \
-        return;
+    case COMMAND_##id: handler; return;
 #define CLIENT_COMMAND(id, ...)                                                                    \
-    case COMMAND_##id:                                                                             \
-        session_client_command(s, c, command, args, n_args);                                       \
-        return;
+    case COMMAND_##id: session_client_command(s, c, command, args, n_args); return;
 #define ACL_COMMAND(id, ...)                                                                       \
-    case COMMAND_##id:                                                                             \
-        acl_command(s, c, command, args, n_args);                                                  \
-        return;
+    case COMMAND_##id: acl_command(s, c, command, args, n_args); return;
 #include "data/commands/command.def"
 #undef COMMAND
     }

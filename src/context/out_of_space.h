@@ -5,7 +5,6 @@
  * error that names the cause. */
 #pragma once
 
-#include <stdbool.h>
 #include <stddef.h>
 
 #include "data/error_code.h"

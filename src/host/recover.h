@@ -4,8 +4,6 @@
  * src/server/recover.c. */
 #pragma once
 
-#include <stdbool.h>
-
 /* Turns the data directory at `data_path` into a cluster of one server if `should_apply` is set.
  * Otherwise only prints what the directory holds. Prints errors to stderr and returns the exit
  * code. */

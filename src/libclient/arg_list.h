@@ -3,7 +3,6 @@
 #pragma once
 
 #include "base/bytes.h"
-#include <stdbool.h>
 #include <string.h>
 
 enum { CLI_ARGS_MAX = 64 };

@@ -7,7 +7,7 @@
 #include <unistd.h>
 
 static bool is_enabled;
-static _Thread_local bool is_muted;
+static thread_local bool is_muted;
 static _Atomic time_t heartbeat_s;
 
 void job_mode_enable(void)

@@ -4,8 +4,6 @@
  * and reports under the name of its setting. */
 #pragma once
 
-#include <stdbool.h>
-
 void job_mode_enable(void);
 bool job_mode_is_enabled(void);
 /* Shows the server that the process does not hang, with at most one empty line per second.

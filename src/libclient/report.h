@@ -2,8 +2,6 @@
 /* Prints errors, warnings and questions for the user of a tool. */
 #pragma once
 
-#include <stdbool.h>
-
 #include "base/check.h"
 
 enum { WARNING_TEXT_MAX = 256 };

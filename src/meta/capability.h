@@ -9,7 +9,8 @@
  * them. They differ only in the rules of their Raft group. */
 enum mode_column { COLUMN_LOG = 1, COLUMN_MULTI = 2, COLUMN_PAXOS = 4 };
 
-#define IN_MODES(log, multi, paxos) ((log)*COLUMN_LOG | (multi)*COLUMN_MULTI | (paxos)*COLUMN_PAXOS)
+#define IN_MODES(log, multi, paxos)                                                                \
+    ((log) * COLUMN_LOG | (multi) * COLUMN_MULTI | (paxos) * COLUMN_PAXOS)
 
 /* Selects the table, function or value of the mode `column`, and evaluates only that one. A new
  * mode adds a parameter, so the compiler lists every use that lacks an entry. */

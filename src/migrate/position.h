@@ -2,7 +2,6 @@
 /* The replication position that sennit stores for one Redis master (apply/apply.h). */
 #pragma once
 
-#include <stdbool.h>
 #include <stdint.h>
 
 enum { REPLICATION_ID_TEXT_MAX = 41, APPLY_SLOT_BITMAP_BYTES = 16384 / 8 };

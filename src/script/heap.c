@@ -2,7 +2,6 @@
 /* The allocator of a Lua state; see heap.h. */
 #include "script/heap.h"
 
-#include <stdalign.h>
 #include <stdint.h>
 #include <string.h>
 

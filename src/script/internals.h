@@ -21,7 +21,6 @@
 #pragma once
 
 #include <lua.h>
-#include <stdbool.h>
 #include <stdint.h>
 
 /* This is not a macro, so that the choice of the library recompiles no other file. */
@@ -72,7 +71,7 @@ void internals_collect_step(lua_State *L) __asm__("__real_luaC_step");
 /* Returns whether a garbage collection has begun and is not finished. */
 bool internals_is_collecting(lua_State *L);
 /* Raises a Lua error. The status LUA_ERRMEM has the same effect as a failed allocation. */
-_Noreturn void internals_throw(lua_State *L, int status) __asm__("luaD_throw");
+[[noreturn]] void internals_throw(lua_State *L, int status) __asm__("luaD_throw");
 /* Creates a string that the garbage collector never frees. */
 void internals_pin_string(lua_State *L, const char *text);
 /* Makes the garbage collector ignore `__mode`, so that a script cannot observe a collection. */

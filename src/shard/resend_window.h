@@ -8,8 +8,6 @@
  * snapshots, catch-up sessions and resharding use this struct, each with its own wire format. */
 #pragma once
 
-#include <stdbool.h>
-
 #include "base/ids.h"
 
 struct resend_window {

@@ -4,7 +4,6 @@
  * deliberate bug in the server (src/sim/mutant.def) that the checkers must detect. */
 #pragma once
 
-#include <stdbool.h>
 #include <stdint.h>
 
 #include "sim/world/distance.h"

@@ -75,7 +75,7 @@ struct arguments {
     bool runs_in_process;
 };
 
-static _Noreturn void exit_with_usage_error(const char *message, const char *detail)
+[[noreturn]] static void exit_with_usage_error(const char *message, const char *detail)
 {
     fprintf(stderr, "sennit-sim: %s%s%s\n%s", message, detail != NULL ? ": " : "",
             detail != NULL ? detail : "", usage);

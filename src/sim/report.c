@@ -9,7 +9,7 @@
 
 #include "base/check.h"
 
-_Noreturn void report_write_and_exit(const struct run_report *report)
+[[noreturn]] void report_write_and_exit(const struct run_report *report)
 {
     fflush(stdout);
     if (write(REPORT_FD, report, sizeof *report) != (ssize_t)sizeof *report)
@@ -30,7 +30,7 @@ const char *mark_description(enum mark mark)
 
 /* Handles a failed check() assertion in the simulator or the server by reporting the run
  * as failed. Set the environment variable SENNIT_SIM_ABORT to call abort() instead. */
-_Noreturn void check_failed(const char *what, const char *file, int line)
+[[noreturn]] void check_failed(const char *what, const char *file, int line)
 {
     struct run_report report = {.result = REPORT_FAILED};
 

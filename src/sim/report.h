@@ -6,7 +6,6 @@
  * REPORT_FD. If that descriptor is not open, the failure text goes to stderr. */
 #pragma once
 
-#include <stdbool.h>
 #include <stdint.h>
 
 enum { REPORT_FD = 3, REPORT_TEXT_MAX = 6000 };
@@ -259,6 +258,6 @@ struct run_report {
 };
 
 /* Writes the report and exits the process. */
-_Noreturn void report_write_and_exit(const struct run_report *report);
+[[noreturn]] void report_write_and_exit(const struct run_report *report);
 /* Returns the description of a coverage counter (mark), such as "leaders elected". */
 const char *mark_description(enum mark mark);

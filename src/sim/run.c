@@ -310,7 +310,7 @@ static void run_drill_phases(struct world *w, const struct run_options *options)
     world_add_to_trace(w, target->report.trace_hash, 0);
 }
 
-_Noreturn void run_in_this_process(const struct run_options *options)
+[[noreturn]] void run_in_this_process(const struct run_options *options)
 {
     struct swarm swarm;
     const struct plan *plan = swarm_resolve_plan(options->plan, options->seed, &swarm);

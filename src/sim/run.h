@@ -25,7 +25,7 @@ struct run_options {
 
 /* Executes the simulation run in this process, writes the result to the file descriptor
  * REPORT_FD, and exits. */
-_Noreturn void run_in_this_process(const struct run_options *options);
+[[noreturn]] void run_in_this_process(const struct run_options *options);
 /* Executes the run in a child process, waits for the child, and stores the report in
  * `out`. */
 void run_in_child(const struct run_options *options, struct run_report *out);

@@ -46,7 +46,7 @@ bool store_clear_failures_since(struct store *s, uint64_t before);
  * function. The functions that stage and apply effects already do so. */
 bool store_try_read(struct store *s, void (*run)(const void *arg), const void *arg);
 /* Makes the innermost store_try_read() return false. */
-_Noreturn void store_unwind(struct store *s);
+[[noreturn]] void store_unwind(struct store *s);
 /* Links the temporary store `s` to `owner`, the shard's main store. A failed read in `s` then halts
  * the owner. store_replace_job() ends this relation. */
 void store_set_owner(struct store *s, struct store *owner);

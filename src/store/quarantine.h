@@ -12,7 +12,7 @@
 void quarantine_add_failed_read(struct store *s, const struct data_key *at);
 /* Calls quarantine_add_failed_read() for a page or large value that the caller cannot continue
  * without. Then jumps out to the enclosing store_try_read(), which returns false. */
-_Noreturn void quarantine_and_unwind(struct store *s, uint64_t position, struct bytes key);
+[[noreturn]] void quarantine_and_unwind(struct store *s, uint64_t position, struct bytes key);
 /* Records that a reader of the checkpoint has not found all records. */
 void quarantine_flag_missing_records(struct store *s);
 /* Counts a failed read without putting anything into quarantine. */

@@ -31,7 +31,7 @@ struct sources { /* The keys that a command reads, in the order of its arguments
         struct bytes key;
         int64_t size_class; /* From TXSIZE. */
         struct bytes dump;  /* The reply that holds the fetched value. */
-    } * at;
+    } *at;
 };
 
 static struct sources collect_sources(const struct txn_plan *p, const struct parsed_command *call)

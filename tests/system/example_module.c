@@ -16,7 +16,7 @@ static void *find(const char *name)
     get_api(name, &function);
     return function;
 }
-#define API(result, name, ...) ((result(*)(__VA_ARGS__))find("RedisModule_" #name))
+#define API(result, name, ...) ((result (*)(__VA_ARGS__))find("RedisModule_" #name))
 
 static void save(void *io, void *value)
 {
@@ -89,8 +89,8 @@ static int create_index(void *context, void **args, int n)
 
 static void add_command(void *context, const char *name, void *function, int key)
 {
-    API(int, CreateCommand, void *, const char *, void *, const char *, int, int, int)
-    (context, name, function, "write", key, key, key);
+    API(int, CreateCommand, void *, const char *, void *, const char *, int, int,
+        int)(context, name, function, "write", key, key, key);
 }
 
 int RedisModule_OnLoad(void **context)

@@ -17,7 +17,7 @@ static void *find(const char *name)
     get_api(name, &function);
     return function;
 }
-#define API(result, name, ...) ((result(*)(__VA_ARGS__))find("RedisModule_" #name))
+#define API(result, name, ...) ((result (*)(__VA_ARGS__))find("RedisModule_" #name))
 
 static void save(void *io, void *text)
 {
@@ -60,20 +60,20 @@ static int pretend(void *context, void **args, int n)
     if (len == 0)
         API(int, DeleteKey, void *)(key);
     else
-        API(int, ModuleTypeSetValue, void *, void *, void *)
-    (key, type, API(void *, CreateStringFromString, void *, void *)(NULL, args[2]));
+        API(int, ModuleTypeSetValue, void *, void *,
+            void *)(key, type, API(void *, CreateStringFromString, void *, void *)(NULL, args[2]));
     const char *name = API(const char *, StringPtrLen, void *, size_t *)(args[3], NULL);
-    API(int, NotifyKeyspaceEvent, void *, int, const char *, void *)
-    (context, MODULE_EVENT, name, args[1]);
-    API(int, Replicate, void *, const char *, const char *, ...)
-    (context, name, "v", args + 4, (size_t)n - 4);
+    API(int, NotifyKeyspaceEvent, void *, int, const char *, void *)(context, MODULE_EVENT, name,
+                                                                     args[1]);
+    API(int, Replicate, void *, const char *, const char *, ...)(context, name, "v", args + 4,
+                                                                 (size_t)n - 4);
     return API(int, ReplyWithSimpleString, void *, const char *)(context, "OK");
 }
 
 static void add_command(void *context, const char *name, void *function, const char *flags)
 {
-    API(int, CreateCommand, void *, const char *, void *, const char *, int, int, int)
-    (context, name, function, flags, 1, 1, 1);
+    API(int, CreateCommand, void *, const char *, void *, const char *, int, int,
+        int)(context, name, function, flags, 1, 1, 1);
 }
 
 /* The module has the name of RedisJSON or, with any argument, that of valkey-json. */
@@ -90,8 +90,8 @@ int RedisModule_OnLoad(void **context, void **args, int n)
     } methods = {1, load, save, .free = free_text};
 
     get_api = context[0];
-    API(void, SetModuleAttribs, void *, const char *, int, int)
-    (context, n == 0 ? "ReJSON" : "json", 1, 1);
+    API(void, SetModuleAttribs, void *, const char *, int, int)(context, n == 0 ? "ReJSON" : "json",
+                                                                1, 1);
     type = API(void *, CreateDataType, void *, const char *, int,
                void *)(context, "ReJSON-RL", ENCODING_VERSION, &methods);
     add_command(context, "json.get", get, "readonly");

@@ -6,7 +6,7 @@
 
 #include "base/check.h"
 
-_Noreturn void check_failed(const char *what, const char *file, int line)
+[[noreturn]] void check_failed(const char *what, const char *file, int line)
 {
     fprintf(stderr, "%s:%d: check failed: %s\n", file, line, what);
     abort();

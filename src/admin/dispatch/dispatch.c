@@ -71,9 +71,7 @@ void admin_execute_command(struct server *s, struct client_ctx *c, const struct 
     switch ((int)command->id) {
 #define COMMAND(...)
 #define ADMIN_COMMAND(id, name, arity, keys, handler, ...)                                         \
-    case COMMAND_##id:                                                                             \
-        handler;                                                                                   \
-        return;
+    case COMMAND_##id: handler; return;
 #include "data/commands/command.def"
 #undef COMMAND
     }

@@ -6,8 +6,6 @@
  * caches. A large scrape is therefore spread over several event loop iterations. */
 #pragma once
 
-#include <stdbool.h>
-
 #include "base/buf.h"
 
 struct server;

@@ -17,7 +17,7 @@ enum {
     SHOWN_BYTES_MAX = 160,
     SHOWN_WORDS_MAX = 8,
 };
-_Static_assert((int)STATUS_BUCKETS == (int)HISTOGRAM_BUCKETS, "the wire format is fixed");
+static_assert((int)STATUS_BUCKETS == (int)HISTOGRAM_BUCKETS, "the wire format is fixed");
 
 /* Appends the keyspaces with nonzero statistics. Returns the id of the first keyspace that
  * did not fit, or UINT32_MAX. */

@@ -235,13 +235,13 @@ struct list_layout {
 
 static struct list_layout build_list_layout(void)
 {
-    struct list_layout layout = {
-        .n_columns = 3,
-        .columns = {[NAME_COLUMN] = {"KEYSPACE", COLUMN_TEXT},
-                    [STATE_COLUMN] = {"STATE", COLUMN_TEXT},
-                    [PENDING_COLUMN] = {"PENDING SHARDS", COLUMN_NUMBER}},
-        .fields = {
-            [NAME_COLUMN] = "name", [STATE_COLUMN] = "state", [PENDING_COLUMN] = "unsettled"}};
+    struct list_layout layout = {.n_columns = 3,
+                                 .columns = {[NAME_COLUMN] = {"KEYSPACE", COLUMN_TEXT},
+                                             [STATE_COLUMN] = {"STATE", COLUMN_TEXT},
+                                             [PENDING_COLUMN] = {"PENDING SHARDS", COLUMN_NUMBER}},
+                                 .fields = {[NAME_COLUMN] = "name",
+                                            [STATE_COLUMN] = "state",
+                                            [PENDING_COLUMN] = "unsettled"}};
 
     for (const struct policy_option *o = policy_options; o < policy_options + OPTION_END; o++) {
         const uint32_t k = o->list_column;

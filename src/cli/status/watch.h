@@ -6,7 +6,6 @@
  * with code 0, but never in the middle of a frame. */
 #pragma once
 
-#include <stdbool.h>
 #include <stdio.h>
 
 struct watch_screen {

@@ -23,8 +23,8 @@ uint16_t up_peer_port(const struct local_cluster *up, uint32_t i)
     return (uint16_t)(up->port + i + CONFIG_PEER_PORT_OFFSET + (up->rtt_ns > 0 ? UP_NODES_MAX : 0));
 }
 
-_Noreturn static void exec_server(const struct local_cluster *up, const struct up_server *s,
-                                  const struct up_server *join, pid_t parent)
+[[noreturn]] static void exec_server(const struct local_cluster *up, const struct up_server *s,
+                                     const struct up_server *join, pid_t parent)
 {
     char data[PATH_MAX], log[PATH_MAX], client[32], peer[32], proxy[32], member[32];
     char http[32] = "off", cert[PATH_MAX + 16], key[PATH_MAX + 16];

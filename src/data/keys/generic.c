@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Implements the commands that work on keys of any type: DEL, EXISTS, TYPE, the TTL
  * commands, RENAME, COPY, DBSIZE and the flushes. */
+#include <stdckdint.h>
+
 #include "base/text.h"
 #include "data/collection/bulk.h"
 #include "data/keys/database.h"
@@ -86,8 +88,8 @@ static bool parse_expire_time(const struct command_call *call, int64_t *when_ms)
     int64_t when;
 
     if (!eval_parse_int_arg(call, 2, &when)) return false;
-    if ((seconds && __builtin_mul_overflow(when, 1000, &when)) ||
-        (from_now && __builtin_add_overflow(when, call->now.ms, &when))) {
+    if ((seconds && ckd_mul(&when, when, 1000)) ||
+        (from_now && ckd_add(&when, when, call->now.ms))) {
         eval_reply_error_with_command(call, ERROR_EXPIRE_TIME);
         return false;
     }

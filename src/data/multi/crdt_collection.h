@@ -228,7 +228,7 @@ struct crdt_bulk_state {
     struct pending_bulk_write {
         enum item_type type;
         struct bulk_write write;
-    } * pending;
+    } *pending;
     uint32_t n_pending, pending_cap;
     /* The log index and time at which this replica applied the last bulk write. */
     struct log_index index;

@@ -91,9 +91,9 @@ void json_align(struct json_fingerprints old, struct json_fingerprints new, size
     struct alignment a = {.old = old, .new = new, .matches = matches};
     size_t start = 0;
 
-    for (; start < old.n && start < new.n &&old.at[start] == new.at[start]; start++)
+    for (; start < old.n && start < new.n && old.at[start] == new.at[start]; start++)
         matches[start] = start;
-    while (a.old.n > start && a.new.n > start &&old.at[a.old.n - 1] == new.at[a.new.n - 1])
+    while (a.old.n > start && a.new.n > start && old.at[a.old.n - 1] == new.at[a.new.n - 1])
         matches[--a.new.n] = --a.old.n;
     a.old_from = a.new_from = start;
     while (a.old_from < a.old.n && a.new_from < a.new.n) {

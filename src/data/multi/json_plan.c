@@ -369,7 +369,7 @@ static void begin_changes(struct planner *p, struct array_comparison *c, const s
             n_kept++;
         else
             (void)hmap_put(&c->added, c->new.prints.at[i], c);
-    for (size_t i = 0; i < c->new.prints.n &&n_kept < c->new.prints.n; i++) {
+    for (size_t i = 0; i < c->new.prints.n && n_kept < c->new.prints.n; i++) {
         if (matches[i] == JSON_NO_MATCH) continue;
         const struct bytes key = json_node_key(&c->old.nodes[matches[i]]);
 

@@ -5,6 +5,7 @@
 
 #include <inttypes.h>
 #include <math.h>
+#include <stdckdint.h>
 
 #include "data/collection/elements.h"
 #include "data/collection/field_ttl.h"
@@ -279,8 +280,7 @@ static bool decode_redis_ttl_field(struct collection_decoder *w, uint64_t first_
     uint64_t stored, ms = 0;
 
     if (!rdb_read_length(w->r, &stored)) return false;
-    if (stored > 0 && __builtin_add_overflow(first_ms, stored - 1, &ms))
-        return fail_invalid_expiry(w);
+    if (stored > 0 && ckd_add(&ms, first_ms, stored - 1)) return fail_invalid_expiry(w);
     return decode_next_string(w) && rdb_read_string(w->r, &w->scratch, &value) &&
            emit_hash_field(w, value, ms);
 }

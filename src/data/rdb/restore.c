@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Implements DUMP and RESTORE, including sennit's RESTORE option AT, which restores a
  * large collection in parts. */
+#include <stdckdint.h>
+
 #include "base/check.h"
 #include "base/text.h"
 #include "data/collection/bulk.h"
@@ -133,8 +135,7 @@ static enum error_code parse_restore_expiry(const struct command_call *call, boo
 {
     if (!parse_i64(call->args[2], expires_at_ms)) return ERROR_NOT_INT;
     if (*expires_at_ms < 0) return ERROR_TTL_BELOW;
-    if (*expires_at_ms > 0 && !absolute &&
-        __builtin_add_overflow(*expires_at_ms, call->now.ms, expires_at_ms))
+    if (*expires_at_ms > 0 && !absolute && ckd_add(expires_at_ms, *expires_at_ms, call->now.ms))
         return ERROR_TTL_BELOW;
     return ERROR_NONE;
 }

@@ -3,6 +3,8 @@
  * consumers. */
 #include "data/stream/stream.h"
 
+#include <stdckdint.h>
+
 #include "data/collection/bulk.h"
 
 /* A consumer that polls and gets nothing has its seen time updated at most this often.
@@ -70,7 +72,7 @@ int64_t stream_idle_ms(const struct stream *s, int64_t since_ms)
     int64_t idle_ms;
 
     if (since_ms >= s->call->now.ms) return 0;
-    return __builtin_sub_overflow(s->call->now.ms, since_ms, &idle_ms) ? INT64_MAX : idle_ms;
+    return ckd_sub(&idle_ms, s->call->now.ms, since_ms) ? INT64_MAX : idle_ms;
 }
 
 void stream_touch_consumer(struct stream *s, struct bytes name, bool active)

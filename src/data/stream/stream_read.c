@@ -2,6 +2,8 @@
 /* Implements XREAD and XREADGROUP. A reply that reaches the size limit ends early, as if
  * COUNT were smaller. An error would be wrong there, because entries that are already
  * marked as delivered must reach their consumer. */
+#include <stdckdint.h>
+
 #include "base/mutation.h"
 #include "data/stream/stream.h"
 
@@ -45,8 +47,7 @@ static bool parse_block_timeout(struct xread_state *r, uint32_t at)
     r->blocks = true;
     if (!parse_i64(call->args[at], &r->timeout_ms)) return eval_fail(call, ERROR_X_BLOCK);
     if (r->timeout_ms < 0) return eval_fail(call, ERROR_TIMEOUT_BELOW);
-    return !__builtin_add_overflow(r->timeout_ms, call->now.ms, &until_ms) ||
-           eval_fail(call, ERROR_TIMEOUT_RANGE);
+    return !ckd_add(&until_ms, r->timeout_ms, call->now.ms) || eval_fail(call, ERROR_TIMEOUT_RANGE);
 }
 
 /* Locates the keys and IDs after the word STREAMS, which is argument `at`. Returns false

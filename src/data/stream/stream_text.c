@@ -1,5 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Parses stream IDs and other arguments, and writes stream IDs and entries to replies. */
+#include <stdckdint.h>
+
 #include "data/stream/stream.h"
 
 enum { ID_TEXT_MAX = 127, U64_DIGITS = 20 };
@@ -22,8 +24,7 @@ static bool parse_id_number(struct cursor *in, uint64_t *v)
     if (cursor_remaining(in) > 0 && *in->at == '+') in->at++;
     const uint8_t *first = in->at;
     for (*v = 0; cursor_remaining(in) > 0 && *in->at >= '0' && *in->at <= '9'; in->at++)
-        if (__builtin_mul_overflow(*v, 10, v) || __builtin_add_overflow(*v, *in->at - '0', v))
-            return false;
+        if (ckd_mul(v, *v, 10) || ckd_add(v, *v, *in->at - '0')) return false;
     return in->at != first;
 }
 

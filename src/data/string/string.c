@@ -3,6 +3,7 @@
  * and the counters. */
 #include <inttypes.h>
 #include <math.h>
+#include <stdckdint.h>
 #include <stdio.h>
 
 #include "base/check.h"
@@ -118,8 +119,8 @@ static enum error_code compute_expiry_time(const struct set_options *o, struct w
     int64_t v;
 
     if (!parse_i64(o->time, &v)) return ERROR_NOT_INT;
-    if (v <= 0 || (seconds && __builtin_mul_overflow(v, 1000, &v))) return ERROR_EXPIRE_TIME;
-    if (from_now && (__builtin_add_overflow(v, now.ms, &v) || v <= 0)) return ERROR_EXPIRE_TIME;
+    if (v <= 0 || (seconds && ckd_mul(&v, v, 1000))) return ERROR_EXPIRE_TIME;
+    if (from_now && (ckd_add(&v, v, now.ms) || v <= 0)) return ERROR_EXPIRE_TIME;
     *expires_at_ms = v;
     return ERROR_NONE;
 }
@@ -609,7 +610,7 @@ void eval_incr(const struct command_call *call)
         eval_reply_error(call, ERROR_NOT_INT);
         return;
     }
-    if (__builtin_add_overflow(v, delta, &v)) {
+    if (ckd_add(&v, v, delta)) {
         eval_reply_error(call, ERROR_OVERFLOW);
         return;
     }

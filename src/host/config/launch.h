@@ -16,7 +16,6 @@
  * described, and all other settings name only the files that hold secrets. */
 #pragma once
 
-#include <stdbool.h>
 #include <stddef.h>
 
 /* Writes the description as a C string. Returns false if the launcher is unknown, or if

@@ -7,7 +7,6 @@
  * never joined, so that a hung disk cannot delay the exit. */
 #pragma once
 
-#include <stdbool.h>
 #include <stddef.h>
 
 #include "host/disk/data_dir.h"

@@ -37,7 +37,7 @@ static bool write_stderr(const char *text)
 }
 
 /* Prints the error and exits immediately. Safe to call from a signal handler. */
-static _Noreturn void exit_on_unreadable_store(const char *why)
+[[noreturn]] static void exit_on_unreadable_store(const char *why)
 {
     (void)(write_stderr("fatal: the store cannot be read: ") && write_stderr(why) &&
            write_stderr("\nfix the disk, or start with an empty data directory to resync from "

@@ -10,7 +10,6 @@
 #pragma once
 
 #include <pthread.h>
-#include <stdalign.h>
 
 #include "base/bytes.h"
 #include "base/ids.h"

@@ -12,7 +12,6 @@
  * Only root and the holder's own user may request a port. */
 #pragma once
 
-#include <stdbool.h>
 #include <stdint.h>
 
 /* Offers `port`. Returns a non-blocking socket that becomes readable when the port is

@@ -2,7 +2,6 @@
 /* Helpers for Unix domain sockets, shared by the server and the command-line tools. */
 #pragma once
 
-#include <stdbool.h>
 #include <sys/socket.h>
 #include <sys/un.h>
 

@@ -8,7 +8,5 @@
  * process. */
 #pragma once
 
-#include <stdbool.h>
-
 /* Returns whether SEND and RECV work through io_uring, and complete without waiting. */
 bool uring_is_usable(void);

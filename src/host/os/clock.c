@@ -18,7 +18,7 @@ uint64_t clock_coarse_ns(void)
  * advances. */
 uint64_t clock_script_time_ns(void)
 {
-    static _Thread_local uint64_t last_ns, cpu_ns;
+    static thread_local uint64_t last_ns, cpu_ns;
     const uint64_t now_ns = clock_coarse_ns();
 
     if (now_ns == last_ns) return cpu_ns;

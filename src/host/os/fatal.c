@@ -18,7 +18,7 @@ void fatal_register_trace(const struct trace *trace)
 
 /* Reads the trace of recent events without a lock. Another thread may fail a check while
  * the event loop is writing to the trace, but at worst one printed line is then wrong. */
-_Noreturn void check_failed(const char *what, const char *file, int line)
+[[noreturn]] void check_failed(const char *what, const char *file, int line)
 {
     const struct trace *t = atomic_exchange(&registered_trace, NULL);
 

@@ -215,7 +215,7 @@ enum { FREE_LIST_MAX = 0 };
 enum { FREE_LIST_MAX = 32 };
 #endif
 
-static _Thread_local struct small_free_list {
+static thread_local struct small_free_list {
     /* List of the free blocks of one size class. Each block starts with the address of
      * the next block. */
     void *first;

@@ -7,7 +7,6 @@
  * container's own cgroup. */
 #include "host/os/memory_size.h"
 
-#include <stdbool.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>

@@ -12,7 +12,7 @@
 
 typedef ssize_t pread_fn(int fd, void *into, size_t len, long offset);
 
-static _Thread_local bool is_refusing;
+static thread_local bool is_refusing;
 static pread_fn *library_pread;
 
 void read_guard_set(bool refuses_reads)

@@ -6,7 +6,5 @@
  * instead of the C library's function. */
 #pragma once
 
-#include <stdbool.h>
-
 /* Sets whether the calling thread's calls of pread() fail with EAGAIN. */
 void read_guard_set(bool refuses_reads);

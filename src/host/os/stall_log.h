@@ -8,7 +8,6 @@
  * number. */
 #pragma once
 
-#include <stdbool.h>
 #include <stdint.h>
 
 struct stall {

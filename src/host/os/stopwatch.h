@@ -5,7 +5,6 @@
  * of a few milliseconds. */
 #pragma once
 
-#include <stdbool.h>
 #include <stdint.h>
 
 struct stopwatch {

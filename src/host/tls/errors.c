@@ -4,7 +4,6 @@
 
 #include <openssl/err.h>
 #include <openssl/ssl.h>
-#include <stdbool.h>
 #include <stdio.h>
 
 static const char untrusted[] = "the other side's certificate is not signed by a trusted "

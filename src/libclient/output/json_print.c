@@ -8,7 +8,7 @@
 
 struct buf json_begin(void)
 {
-    static _Thread_local struct mem mem;
+    static thread_local struct mem mem;
 
     if (mem.resize == NULL) mem = memory_malloc_allocator();
     return buf_new(&mem);

@@ -3,7 +3,6 @@
  * only if stderr is a terminal. */
 #pragma once
 
-#include <stdbool.h>
 #include <stdint.h>
 
 struct progress_line {

@@ -96,7 +96,7 @@ static void handle_signals(void (*handler)(int))
     sigaction(SIGTERM, &action, NULL);
 }
 
-static _Noreturn void run_child(const struct worker *w, pid_t parent, int out, int err)
+[[noreturn]] static void run_child(const struct worker *w, pid_t parent, int out, int err)
 {
     prctl(PR_SET_PDEATHSIG, SIGKILL);
     handle_signals(SIG_DFL);

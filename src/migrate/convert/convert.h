@@ -2,8 +2,6 @@
 /* Implements `sennit config convert`, which translates a redis.conf. */
 #pragma once
 
-#include <stdbool.h>
-
 struct convert_options {
     const char *password_file; /* The file to create with the password, or NULL. */
     bool only_commands;

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Translates the limits, the storage and the replication options of a redis.conf. */
+#include <stdckdint.h>
 #include <strings.h>
 #include <unistd.h>
 
@@ -25,12 +26,10 @@ static bool parse_redis_size(struct bytes text, uint64_t *out)
     size_t digits = 0;
 
     for (; digits < text.len && text.at[digits] >= '0' && text.at[digits] <= '9'; digits++)
-        if (__builtin_mul_overflow(v, 10, &v) ||
-            __builtin_add_overflow(v, text.at[digits] - '0', &v))
-            return false;
+        if (ckd_mul(&v, v, 10) || ckd_add(&v, v, text.at[digits] - '0')) return false;
     for (size_t i = 0; digits > 0 && i < sizeof units / sizeof *units; i++)
         if (bytes_equal_nocase((struct bytes){text.at + digits, text.len - digits}, units[i].name))
-            return !__builtin_mul_overflow(v, units[i].bytes, out);
+            return !ckd_mul(out, v, units[i].bytes);
     return false;
 }
 
@@ -66,7 +65,7 @@ static void copy_numeric_directive(struct config_conversion *c, const struct red
     const char *name = line->directive->setting;
     uint64_t scaled;
 
-    if (__builtin_mul_overflow(convert_get_number(c, line->name, INT64_MAX, 0), scale, &scaled))
+    if (ckd_mul(&scaled, convert_get_number(c, line->name, INT64_MAX, 0), scale))
         scaled = UINT64_MAX;
     /* In Redis, 0 turns this limit off. */
     if (scaled == 0 && strcmp(name, "busy-reply-threshold") == 0) scaled = UINT64_MAX;

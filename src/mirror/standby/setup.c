@@ -871,7 +871,7 @@ static enum mirror_result prepare_target(struct setup *u)
 
 enum mirror_result session_set_up(struct session *s)
 {
-    static enum mirror_result (*const steps[])(struct setup * u) = {
+    static enum mirror_result (*const steps[])(struct setup *u) = {
         open_source,      check_clusters,        list_members,
         check_any_member, open_journal,          stand_by,
         finish_journals,  check_accepted_source, check_resharded_members,

@@ -50,8 +50,6 @@
  * missing, so raft_info.power_losses counts these elections. */
 #pragma once
 
-#include <stdbool.h>
-
 enum raft_trust {
     RAFT_TRUST_INTACT = 0,
     RAFT_TRUST_REBOOTED,

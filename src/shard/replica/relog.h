@@ -11,7 +11,6 @@
  * linearizable. */
 #pragma once
 
-#include <stdbool.h>
 #include <stdint.h>
 
 #include "base/bytes.h"

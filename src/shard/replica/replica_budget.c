@@ -55,7 +55,7 @@ void replica_budget_spend(struct shard *s, uint64_t units)
 
 void replica_budget_charge_command(struct replica_budget *b, uint32_t command_id, uint64_t work)
 {
-    _Static_assert((int)COMMAND_END <= BUDGET_COMMANDS_MAX, "each command needs a bit");
+    static_assert((int)COMMAND_END <= BUDGET_COMMANDS_MAX, "each command needs a bit");
     const uint64_t work_max = 2 * replica_budget_step_work(b);
 
     b->costly_commands[command_id / 64] |= UINT64_C(1) << command_id % 64;

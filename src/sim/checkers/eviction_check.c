@@ -97,8 +97,8 @@ static struct index_record *index_record_at(struct shard_model *model, struct lo
     return (struct index_record *)(void *)model->index_records.at + index.v;
 }
 
-static _Noreturn void fail_eviction_rule(struct world *w, const struct shard_model *model,
-                                         const char *rule, const char *what, struct bytes key)
+[[noreturn]] static void fail_eviction_rule(struct world *w, const struct shard_model *model,
+                                            const char *rule, const char *what, struct bytes key)
 {
     world_fail(w, "group %" PRIu32 ", index %" PRIu64 ", size %" PRIu64 ": %.*s %s (%s)",
                model->group.v, model->applied.v, model->size.bytes, (int)key.len,

@@ -263,7 +263,7 @@ struct linear_search {
         uint8_t assumes_expiry;
         struct register_state state_before;
         struct hash128 placed_hash_before;
-    } * steps;
+    } *steps;
     uint32_t n_steps, longest_order;
     /* A random 128-bit id for each operation. `placed_hash` is the XOR of the ids of the placed
      * operations, and so identifies that set. */

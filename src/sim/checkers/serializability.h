@@ -9,7 +9,6 @@
  * slow. */
 #pragma once
 
-#include <stdbool.h>
 #include <stdint.h>
 
 #include "base/mem.h"

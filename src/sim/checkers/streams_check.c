@@ -37,8 +37,8 @@ struct entry_lifecycle {
     bool noack; /* A read with NOACK delivered the entry. */
 };
 
-static _Noreturn void fail_stream_rule(const struct streams_checker *ck, uint64_t id,
-                                       const struct stream_op *e, const char *what)
+[[noreturn]] static void fail_stream_rule(const struct streams_checker *ck, uint64_t id,
+                                          const struct stream_op *e, const char *what)
 {
     world_fail(ck->world,
                "entry " ID_FORMAT " %s\n  seen by request %d, of g%u, asked at %" PRIu64 " ms",

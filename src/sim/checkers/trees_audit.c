@@ -30,7 +30,7 @@ struct tree_audit {
     struct hmap *states; /* The digests of all earlier audits. */
 };
 
-static _Noreturn void fail_audit(const struct tree_audit *a, const char *what)
+[[noreturn]] static void fail_audit(const struct tree_audit *a, const char *what)
 {
     world_fail(a->world, "%s, group %" PRIu32 " at %" PRIu64 ": %s", a->machine->name,
                shard_group(a->shard).v, shard_applied_index(a->shard).v, what);

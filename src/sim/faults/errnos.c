@@ -21,7 +21,7 @@ enum {
     EXIT_TIMEOUT_MS = 1000,
 };
 
-_Static_assert(N_SITE_ERRNO_PAIRS % STRIDE != 0, "the stride would skip some pairs");
+static_assert(N_SITE_ERRNO_PAIRS % STRIDE != 0, "the stride would skip some pairs");
 
 static const int errnos[N_ERRNOS] = {ENOSPC, EDQUOT, EFBIG, EMFILE, ENFILE, ENOMEM,
                                      EINTR,  EAGAIN, EIO,   EROFS,  ENXIO,  EUCLEAN};

@@ -470,10 +470,7 @@ struct plan_table {
     const struct plan *plans;
     uint32_t n;
 };
-#define PLAN_TABLE(plans)                                                                          \
-    {                                                                                              \
-        plans, sizeof(plans) / sizeof *(plans)                                                     \
-    }
+#define PLAN_TABLE(plans) {plans, sizeof(plans) / sizeof *(plans)}
 
 /* Returns the bit mask of all machines of the plan. */
 static inline uint32_t plan_all_machines_mask(const struct plan *plan)

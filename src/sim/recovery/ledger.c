@@ -235,11 +235,14 @@ static void init_with_modes(struct workload_run *run)
 
 /* ERR is expected, because the operator does not know which keyspaces exist. */
 #define LEDGER_WORKLOAD(init_function)                                                             \
-    {                                                                                              \
-        .state_bytes = sizeof(struct ledger), .init = init_function,                               \
-        .after_iteration = note_clock, .send_request = send_request, .on_reply = on_reply,         \
-        .pause_ms_max = 200, .owns_keyspace = true, .expected_error = "-ERR"                       \
-    }
+    {.state_bytes = sizeof(struct ledger),                                                         \
+     .init = init_function,                                                                        \
+     .after_iteration = note_clock,                                                                \
+     .send_request = send_request,                                                                 \
+     .on_reply = on_reply,                                                                         \
+     .pause_ms_max = 200,                                                                          \
+     .owns_keyspace = true,                                                                        \
+     .expected_error = "-ERR"}
 
 const struct workload workload_ledger = LEDGER_WORKLOAD(init);
 const struct workload workload_ledger_leaderless = LEDGER_WORKLOAD(init_leaderless);

@@ -42,5 +42,5 @@ struct tool_environment {
 };
 
 /* Redirects this process's system calls to the channel, and runs main(arg). */
-_Noreturn void system_calls_run(struct tool_environment environment, int (*main)(const void *arg),
-                                const void *arg);
+[[noreturn]] void system_calls_run(struct tool_environment environment,
+                                   int (*main)(const void *arg), const void *arg);

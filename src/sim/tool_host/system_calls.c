@@ -47,8 +47,8 @@ static ssize_t call_simulator(struct tool_call call, const void *payload, void *
     return -1;
 }
 
-_Noreturn void system_calls_run(struct tool_environment environment, int (*main)(const void *arg),
-                                const void *arg)
+[[noreturn]] void system_calls_run(struct tool_environment environment,
+                                   int (*main)(const void *arg), const void *arg)
 {
     is_tool = true;
     process = environment;

@@ -339,8 +339,8 @@ void history_complete_op(struct basic_clients *cs, struct test_object *o, uint32
     }
 }
 
-_Noreturn void fail_on_unexpected_reply(struct basic_clients *cs, const struct test_object *o,
-                                        const struct parsed_part *p)
+[[noreturn]] void fail_on_unexpected_reply(struct basic_clients *cs, const struct test_object *o,
+                                           const struct parsed_part *p)
 {
     world_fail(cs->world, "%s: unexpected reply of type %c: %.*s", o->key, p->type,
                (int)(p->text.len < 100 ? p->text.len : 100), (const char *)p->text.at);

@@ -189,8 +189,8 @@ enum op_state history_outcome_of_error(struct basic_clients *cs, struct bytes te
 void history_complete_op(struct basic_clients *cs, struct test_object *o, uint32_t op,
                          enum op_state state);
 /* Fails the run because a reply has an unexpected type. */
-_Noreturn void fail_on_unexpected_reply(struct basic_clients *cs, const struct test_object *o,
-                                        const struct parsed_part *p);
+[[noreturn]] void fail_on_unexpected_reply(struct basic_clients *cs, const struct test_object *o,
+                                           const struct parsed_part *p);
 /* Returns the id that linear_intern_value() assigns to the bytes of a bulk reply, or 0 for a
  * null reply. */
 uint32_t history_value_id_of_reply(struct basic_clients *cs, const struct test_object *o,

@@ -96,12 +96,13 @@ static void on_reply(struct workload_client *client, enum op_outcome outcome, st
 }
 
 #define FAILED_DISK_WORKLOAD                                                                       \
-    {                                                                                              \
-        .state_bytes = sizeof(struct failed_disk_state), .send_request = send_next_request,        \
-        .on_reply = on_reply, .after_iteration = check_leadership_moved, .pause_ms_max = 100,      \
-        .owns_keyspace = true,                                                                     \
-        .timeout_message = "a client of the failed disk's workload got no reply"                   \
-    }
+    {.state_bytes = sizeof(struct failed_disk_state),                                              \
+     .send_request = send_next_request,                                                            \
+     .on_reply = on_reply,                                                                         \
+     .after_iteration = check_leadership_moved,                                                    \
+     .pause_ms_max = 100,                                                                          \
+     .owns_keyspace = true,                                                                        \
+     .timeout_message = "a client of the failed disk's workload got no reply"}
 
 const struct workload workload_failed_disk = FAILED_DISK_WORKLOAD;
 const struct workload workload_failed_disk_leaderless = FAILED_DISK_WORKLOAD;

@@ -607,9 +607,13 @@ static void init_workload(struct workload_run *run)
 
 #define REPAIR_WORKLOAD                                                                            \
     {                                                                                              \
-        .state_bytes = sizeof(struct repairs_state), .init = init_workload,                        \
-        .send_request = send_next_request, .on_reply = on_reply,                                   \
-        .after_iteration = inspect_server, .pause_ms_max = 60, .owns_keyspace = true,              \
+        .state_bytes = sizeof(struct repairs_state),                                               \
+        .init = init_workload,                                                                     \
+        .send_request = send_next_request,                                                         \
+        .on_reply = on_reply,                                                                      \
+        .after_iteration = inspect_server,                                                         \
+        .pause_ms_max = 60,                                                                        \
+        .owns_keyspace = true,                                                                     \
         .timeout_message = "a replica is not repaired, or a write cannot be read (RP3, RP4)",      \
     }
 const struct workload workload_corruption = REPAIR_WORKLOAD;

@@ -47,7 +47,7 @@ void world_log(struct world *w, const char *format, ...)
     va_end(args);
 }
 
-_Noreturn void world_fail(struct world *w, const char *format, ...)
+[[noreturn]] void world_fail(struct world *w, const char *format, ...)
 {
     struct run_report *r = &w->report;
     va_list args;

@@ -344,7 +344,7 @@ void world_schedule_iteration(struct machine *m);
 void world_end_faults(struct world *w);
 
 /* Ends the run as failed, with this message. */
-_Noreturn void world_fail(struct world *w, const char *format, ...) PRINTF_LIKE(2, 3);
+[[noreturn]] void world_fail(struct world *w, const char *format, ...) PRINTF_LIKE(2, 3);
 /* Prints a line with the virtual time if --verbose is set. */
 void world_log(struct world *w, const char *format, ...) PRINTF_LIKE(2, 3);
 /* Mixes the current time and two numbers into the trace, a hash of all events of the run.

@@ -44,6 +44,6 @@ void checkpoint_read_pieces(struct checkpoint_reader *from, const struct data_ke
 struct bytes checkpoint_read_page_piece(struct checkpoint_reader *from, struct tree_id id,
                                         uint64_t number, uint64_t length, uint32_t n);
 /* Aborts the read through `unwind`, because the record with the key `key` cannot be decoded. */
-_Noreturn void checkpoint_fail_on_record(struct checkpoint_reader *from, struct bytes key);
+[[noreturn]] void checkpoint_fail_on_record(struct checkpoint_reader *from, struct bytes key);
 /* Aborts the read through `unwind`, because a record that must exist was not found. */
-_Noreturn void checkpoint_fail_missing(struct checkpoint_reader *from);
+[[noreturn]] void checkpoint_fail_missing(struct checkpoint_reader *from);

@@ -25,7 +25,7 @@ struct node_free_lists {
          * reused now; a checkpoint may still read the others. */
         struct node **at;
         uint32_t n, n_reusable, cap;
-    } * lists;
+    } *lists;
 };
 
 /* Adds a replaced key version to a free list. Its memory cannot be reused before the next

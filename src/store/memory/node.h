@@ -35,7 +35,7 @@ struct node {
          * version may grow in place. */
         uint32_t capacity;
     };
-    uint32_t key_len : NODE_KEY_BITS;
+    uint32_t key_len  : NODE_KEY_BITS;
     uint32_t meta_len : NODE_META_BITS;
     uint32_t value_len;
     /* An enum node_kind. */

@@ -34,7 +34,7 @@ struct sorted_runs {
     struct sorted_run {
         struct runs_item *at;
         uint32_t n;
-    } * run;
+    } *run;
     uint32_t n, cap;
     uint64_t bytes;
 };

@@ -2,8 +2,6 @@
 /* Tests the priority queue (base/heap.h) against a linear search of all nodes. */
 #include "unit.h"
 
-#include <stdbool.h>
-
 #include "base/heap.h"
 #include "base/prng.h"
 #include "mem_test_alloc.h"

@@ -2,8 +2,6 @@
 /* Tests the hash map (base/hmap.h) against a plain array. */
 #include "unit.h"
 
-#include <stdbool.h>
-
 #include "base/hmap.h"
 #include "base/prng.h"
 #include "mem_test_alloc.h"

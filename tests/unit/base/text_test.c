@@ -2,7 +2,6 @@
 /* Tests the parsing of numbers, sizes and durations (base/text.h), and glob matching. */
 #include "unit.h"
 
-#include <stdbool.h>
 #include <stdio.h>
 #include <string.h>
 

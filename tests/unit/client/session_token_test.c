@@ -231,7 +231,7 @@ static void token_is_limited_to_256_shards(void **state)
 
 static uint8_t hex_digit(uint32_t v)
 {
-    return (uint8_t) "0123456789abcdef"[v & 15];
+    return (uint8_t)"0123456789abcdef"[v & 15];
 }
 
 /* Returns a token made of `body` and a valid checksum, hex-encoded into `text`. */

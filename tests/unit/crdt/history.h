@@ -12,7 +12,6 @@
  * so this check proves the same laws for the merge. */
 #pragma once
 
-#include <stdbool.h>
 #include <stdint.h>
 
 #include "base/prng.h"

@@ -22,7 +22,7 @@ static void send_reply(int fd, const char *text)
     if (send(fd, text, strlen(text), MSG_NOSIGNAL) < 0) _exit(1);
 }
 
-_Noreturn static void run_fake_server(int listener)
+[[noreturn]] static void run_fake_server(int listener)
 {
     struct pollfd fds[CONNS] = {{.fd = listener, .events = POLLIN}};
     nfds_t n = 1;

@@ -58,7 +58,7 @@ static size_t random_key_and_glob(struct prng *prng, uint8_t key[8], uint8_t glo
 
     for (size_t i = 0; i < 8; i++) {
         const uint64_t change = prng_below(prng, 16);
-        key[i] = (uint8_t) "mmm::{{}}n*\\"[prng_below(prng, 12)];
+        key[i] = (uint8_t)"mmm::{{}}n*\\"[prng_below(prng, 12)];
         if (change == 0) glob[len++] = '\\';
         glob[len++] = change == 1 ? '*' : change == 2 ? '?' : key[i];
     }

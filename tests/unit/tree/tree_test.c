@@ -332,7 +332,7 @@ static void make_long_keys(struct mem *mem, uint64_t seed)
         *key = buf_new(mem);
         memset(buf_extend(key, len), 'm', len);
         key->at[len - 1 - prng_below(&prng, 3)] = (uint8_t)('k' + prng_below(&prng, 5));
-        key->at[0] = (uint8_t) "lmmmmn"[prng_below(&prng, 6)];
+        key->at[0] = (uint8_t)"lmmmmn"[prng_below(&prng, 6)];
     }
 }
 

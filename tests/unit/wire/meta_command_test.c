@@ -9,10 +9,7 @@
 #include "wire/meta_command.h"
 
 /* Like BYTES_OF(), but usable in a static initializer. */
-#define TEXT(text_)                                                                                \
-    {                                                                                              \
-        (const uint8_t *)(text_), sizeof(text_) - 1                                                \
-    }
+#define TEXT(text_) {(const uint8_t *)(text_), sizeof(text_) - 1}
 
 static const struct encoding_case {
     struct meta_command command;

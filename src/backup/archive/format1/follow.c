@@ -54,7 +54,7 @@ static bool abandon_next_generation(struct format1_backup *f)
     return (number == 0 || archive_dir_delete_partial(&f->dir, number)) && f->should_retry;
 }
 
-static _Noreturn void run_base_backup_child(const struct format1_backup *f, pid_t parent)
+[[noreturn]] static void run_base_backup_child(const struct format1_backup *f, pid_t parent)
 {
     char generation[PATH_MAX], path[PATH_MAX + 8];
     const struct backup_options base = {.target = f->source->target,

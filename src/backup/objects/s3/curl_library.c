@@ -3,7 +3,6 @@
 #include "backup/objects/s3/curl_library.h"
 
 #include <dlfcn.h>
-#include <stdbool.h>
 #include <stdio.h>
 #include <string.h>
 
@@ -36,7 +35,7 @@ static bool find_functions(void *library, struct curl_library *f)
 static bool is_new_enough(void *library, const char **problem)
 {
     static char text[100];
-    __typeof__(curl_version_info) *version_info;
+    typeof(curl_version_info) *version_info;
 
     if (!find_function(library, "curl_version_info", &version_info)) return true;
     const curl_version_info_data *info = version_info(CURLVERSION_FIRST);

@@ -6,16 +6,16 @@
 #include <curl/curl.h>
 
 struct curl_library {
-    __typeof__(curl_global_init) *global_init;
-    __typeof__(curl_easy_init) *init;
-    __typeof__(curl_easy_cleanup) *cleanup;
-    __typeof__(curl_easy_reset) *reset;
-    __typeof__(curl_easy_setopt) *set;
-    __typeof__(curl_easy_perform) *perform;
-    __typeof__(curl_easy_getinfo) *get;
-    __typeof__(curl_easy_strerror) *error_text;
-    __typeof__(curl_slist_append) *list_append;
-    __typeof__(curl_slist_free_all) *list_free;
+    typeof(curl_global_init) *global_init;
+    typeof(curl_easy_init) *init;
+    typeof(curl_easy_cleanup) *cleanup;
+    typeof(curl_easy_reset) *reset;
+    typeof(curl_easy_setopt) *set;
+    typeof(curl_easy_perform) *perform;
+    typeof(curl_easy_getinfo) *get;
+    typeof(curl_easy_strerror) *error_text;
+    typeof(curl_slist_append) *list_append;
+    typeof(curl_slist_free_all) *list_free;
 };
 
 /* Returns the library's functions, or NULL with the reason in *problem. */

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Implements the hash commands, except those on field TTLs (hash_expire.c, hash_ex.c). */
 #include <math.h>
+#include <stdckdint.h>
 
 #include "base/text.h"
 #include "data/collection/elements.h"
@@ -144,7 +145,7 @@ void eval_hincrby(const struct command_call *call)
     if (!eval_parse_int_arg(call, 3, &delta) || !open_hash(&e, call)) return;
     if (elements_find(&e, call->args[2], &old) && !parse_i64(number_text(&old), &v)) {
         eval_reply_error(call, ERROR_HASH_INT);
-    } else if (__builtin_add_overflow(v, delta, &v)) {
+    } else if (ckd_add(&v, v, delta)) {
         eval_reply_error(call, ERROR_OVERFLOW);
     } else {
         e.is_last_change = e.c.ttls.count == 0;

@@ -21,7 +21,7 @@ struct zset_combiner {
     struct weighted_input {
         struct elements e;
         double weight;
-    } * inputs;
+    } *inputs;
     struct sort_item *order; /* The inputs, in the order in which their scores are combined. */
 };
 

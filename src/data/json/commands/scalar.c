@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Implements JSON.TOGGLE, JSON.STRAPPEND, JSON.NUMINCRBY and JSON.NUMMULTBY. */
 #include <math.h>
+#include <stdckdint.h>
 
 #include "data/json/commands/request.h"
 
@@ -78,8 +79,7 @@ void eval_json_strappend(const struct command_call *call)
 /* ---- JSON.NUMINCRBY and JSON.NUMMULTBY ---- */
 
 /* Computes `a` + `b` or `a` * `b` exactly. Returns false if the result does not fit into `*out`. */
-#define COMPUTE(multiplies, a, b, out)                                                             \
-    (!((multiplies) ? __builtin_mul_overflow(a, b, out) : __builtin_add_overflow(a, b, out)))
+#define COMPUTE(multiplies, a, b, out) (!((multiplies) ? ckd_mul(out, a, b) : ckd_add(out, a, b)))
 
 /* Computes with integers, of which at least one may be above INT64_MAX. */
 static bool compute_integer(bool multiplies, const struct json_node *a, const struct json_node *b,

@@ -3,6 +3,7 @@
 #include "data/json/path/operators.h"
 
 #include <math.h>
+#include <stdckdint.h>
 
 #include "base/minmax.h"
 
@@ -124,9 +125,9 @@ bool json_operator_test(struct json_operator_context *context, enum json_opcode 
 /* Returns false if the result needs a double. */
 static bool calculate_integers(enum json_opcode opcode, int64_t a, int64_t b, int64_t *result)
 {
-    if (opcode == JSON_OP_ADD) return !__builtin_add_overflow(a, b, result);
-    if (opcode == JSON_OP_SUBTRACT) return !__builtin_sub_overflow(a, b, result);
-    if (opcode == JSON_OP_MULTIPLY) return !__builtin_mul_overflow(a, b, result);
+    if (opcode == JSON_OP_ADD) return !ckd_add(result, a, b);
+    if (opcode == JSON_OP_SUBTRACT) return !ckd_sub(result, a, b);
+    if (opcode == JSON_OP_MULTIPLY) return !ckd_mul(result, a, b);
     if (opcode == JSON_OP_DIVIDE || b == 0 || b == -1) return false;
     *result = a % b;
     return true;

@@ -3,6 +3,7 @@
 #include "data/json/text/token.h"
 
 #include <math.h>
+#include <stdckdint.h>
 #include <stdlib.h>
 
 #include "base/hex.h"
@@ -116,8 +117,8 @@ static size_t read_digits(struct cursor *in, struct digits *digits)
     const uint8_t *start = in->at;
 
     for (; json_is_at_digit(in); in->at++)
-        if (__builtin_mul_overflow(digits->value, 10u, &digits->value) ||
-            __builtin_add_overflow(digits->value, *in->at - (unsigned)'0', &digits->value))
+        if (ckd_mul(&digits->value, digits->value, 10u) ||
+            ckd_add(&digits->value, digits->value, *in->at - (unsigned)'0'))
             digits->has_overflowed = true;
     return (size_t)(in->at - start);
 }

@@ -48,7 +48,7 @@ static void put_escape(struct buf *out, uint8_t c)
         return;
     }
     buf_put(out, c < 0x10 ? "u000" : "u001", 4);
-    buf_put_u8(out, (uint8_t) "0123456789abcdef"[c & 0xf]);
+    buf_put_u8(out, (uint8_t)"0123456789abcdef"[c & 0xf]);
 }
 
 static void put_escaped(struct buf *out, struct bytes text)

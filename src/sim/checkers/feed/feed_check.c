@@ -26,8 +26,8 @@ struct received_entry {
     bool begins_snapshot, ends_snapshot;
 };
 
-static _Noreturn void fail_feed_rule(const struct received_entry *r, const char *rule,
-                                     const char *problem, struct bytes detail)
+[[noreturn]] static void fail_feed_rule(const struct received_entry *r, const char *rule,
+                                        const char *problem, struct bytes detail)
 {
     world_fail(r->world, "feed of group %u, entry %.*s after %s: %s%s%.*s (%s)", r->group.v,
                (int)r->entry->id.len, r->entry->id.at, r->position->id, problem,

@@ -22,10 +22,10 @@
 
 enum { SHOWN_BYTES = 60 };
 
-static const char *const type_names[] = {
-    [ITEM_STRING] = "string", [ITEM_HASH] = "hash", [ITEM_SET] = "set",
-    [ITEM_ZSET] = "zset",     [ITEM_LIST] = "list", [ITEM_STREAM] = "stream",
-    [ITEM_JSON] = "ReJSON-RL"};
+static const char *const type_names[] = {[ITEM_STRING] = "string", [ITEM_HASH] = "hash",
+                                         [ITEM_SET] = "set",       [ITEM_ZSET] = "zset",
+                                         [ITEM_LIST] = "list",     [ITEM_STREAM] = "stream",
+                                         [ITEM_JSON] = "ReJSON-RL"};
 
 /* ---- keys and elements ---- */
 

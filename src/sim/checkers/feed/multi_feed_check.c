@@ -299,8 +299,8 @@ static bool is_key_equal(struct world *w, const struct multi_feed_copy *copy,
            a->content_hash == b->content_hash;
 }
 
-static _Noreturn void fail_at_key(struct world *w, const struct feed_map *const maps[2],
-                                  uint64_t hash, const char *rule)
+[[noreturn]] static void fail_at_key(struct world *w, const struct feed_map *const maps[2],
+                                     uint64_t hash, const char *rule)
 {
     struct feed_map only[2] = {feed_map_new(&w->mem), feed_map_new(&w->mem)};
     struct buf why = buf_new(&w->mem);

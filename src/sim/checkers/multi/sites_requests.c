@@ -128,8 +128,8 @@ void sites_log_effect(struct sites *s, uint32_t machine, const struct effect *e)
     buf_free(&text);
 }
 
-_Noreturn void sites_fail_effect(struct sites *s, uint32_t machine, const struct effect *e,
-                                 const char *why)
+[[noreturn]] void sites_fail_effect(struct sites *s, uint32_t machine, const struct effect *e,
+                                    const char *why)
 {
     struct buf text = buf_new(&s->world->mem);
 

@@ -169,8 +169,8 @@ bool sites_is_rewrite(const struct sites *s, const struct cell_write *w, const s
 /* Prints the logged change `e` if --verbose is set. */
 void sites_log_effect(struct sites *s, uint32_t machine, const struct effect *e);
 /* Fails the run with a message that shows the logged change `e`, followed by `why`. */
-_Noreturn void sites_fail_effect(struct sites *s, uint32_t machine, const struct effect *e,
-                                 const char *why);
+[[noreturn]] void sites_fail_effect(struct sites *s, uint32_t machine, const struct effect *e,
+                                    const char *why);
 
 /* ---- sites_replies.c ---- */
 /* Stores in `out` the expected reply to GET at a replica with the version vector `seen`,

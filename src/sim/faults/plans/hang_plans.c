@@ -9,13 +9,13 @@
     .sync_max_us = 3000
 #define HANGS                                                                                      \
     COMMON, .workload = &workload_hung_leaders,                                                    \
-            .faults = {{FAULT_DISK_SLOW, 0, 2, 500, 5000, 2, 3}},                                  \
-            .marks = {MARK_hang_failovers, MARK_ops_completed}, .n_marks = 2
+        .faults = {{FAULT_DISK_SLOW, 0, 2, 500, 5000, 2, 3}},                                      \
+        .marks = {MARK_hang_failovers, MARK_ops_completed}, .n_marks = 2
 #define STALLS                                                                                     \
     COMMON, .machines = 3, .workload = &workload_short_stalls, .policies = {"MODE raft"},          \
-            .faults = {{FAULT_SLOW_LINKS, 1, 3, 500, 5000, 2, 4},                                  \
-                       {FAULT_DISK_SLOW, 1, 3, 500, 5000, 10, 50}},                                \
-            .marks = {MARK_harmless_stalls}, .n_marks = 1
+        .faults = {{FAULT_SLOW_LINKS, 1, 3, 500, 5000, 2, 4},                                      \
+                   {FAULT_DISK_SLOW, 1, 3, 500, 5000, 10, 50}},                                    \
+        .marks = {MARK_harmless_stalls}, .n_marks = 1
 
 /* clang-format off */
 static const struct plan plans[] = {

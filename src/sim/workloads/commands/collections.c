@@ -387,9 +387,9 @@ static void put_resp_excerpt(struct buf *out, const char *before, struct bytes r
         if (resp.at[i] != '\r') buf_put_u8(out, resp.at[i] == '\n' ? ' ' : resp.at[i]);
 }
 
-static _Noreturn void fail_reply_mismatch(struct collection_client *c,
-                                          const struct model_step *step, struct bytes actual,
-                                          struct bytes expected)
+[[noreturn]] static void fail_reply_mismatch(struct collection_client *c,
+                                             const struct model_step *step, struct bytes actual,
+                                             struct bytes expected)
 {
     struct world *w = c->all->world;
     struct buf why = buf_new(&w->mem), words = buf_new(&w->mem);

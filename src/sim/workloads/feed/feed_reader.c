@@ -467,7 +467,7 @@ static bool all_readers_caught_up(struct world *w)
     return w->time.n_events % 16 == 0 && find_lagging_reader(w) == NULL;
 }
 
-static _Noreturn void fail_on_lagging_reader(struct world *w, const struct sim_feed_reader *r)
+[[noreturn]] static void fail_on_lagging_reader(struct world *w, const struct sim_feed_reader *r)
 {
     struct buf why = buf_new(&w->mem);
 

@@ -215,8 +215,11 @@ static void on_reply(struct workload_client *client, enum op_outcome outcome, st
 
 #define MIRROR_WORKLOAD                                                                            \
     {                                                                                              \
-        .state_bytes = sizeof(struct mirror_run), .send_request = send_next_request,               \
-        .on_reply = on_reply, .pause_ms_max = 30, .expected_error = "-ERR",                        \
+        .state_bytes = sizeof(struct mirror_run),                                                  \
+        .send_request = send_next_request,                                                         \
+        .on_reply = on_reply,                                                                      \
+        .pause_ms_max = 30,                                                                        \
+        .expected_error = "-ERR",                                                                  \
         .timeout_message = "the mirror was not promoted, or accepts no writes",                    \
     }
 

@@ -68,9 +68,9 @@ static const struct key_kind {
     {"json",
      {"JSON.SET K $ '{\"a\":[{}]}'", "JSON.SET K $.a [[N]]", "JSON.ARRAPPEND K $.a [N]",
       "JSON.ARRPOP K $.a"},
-     CONTAINERS *TOMBSTONE_BYTES,
-     CONTAINERS *TOMBSTONE_BYTES,
-     CONTAINERS *TOMBSTONE_BYTES},
+     CONTAINERS * TOMBSTONE_BYTES,
+     CONTAINERS * TOMBSTONE_BYTES,
+     CONTAINERS * TOMBSTONE_BYTES},
 };
 enum { KINDS = sizeof kinds / sizeof *kinds, KEYS = 2 * KINDS };
 

@@ -308,8 +308,12 @@ static void on_reply(struct workload_client *client, enum op_outcome outcome, st
 
 #define CONTENTION_WORKLOAD(send)                                                                  \
     {                                                                                              \
-        .state_bytes = sizeof(struct contenders), .send_request = (send), .on_reply = on_reply,    \
-        .after_iteration = track_peer_connections, .pause_ms_max = 1, .owns_keyspace = true,       \
+        .state_bytes = sizeof(struct contenders),                                                  \
+        .send_request = (send),                                                                    \
+        .on_reply = on_reply,                                                                      \
+        .after_iteration = track_peer_connections,                                                 \
+        .pause_ms_max = 1,                                                                         \
+        .owns_keyspace = true,                                                                     \
         .timeout_message = "a client of a contended hash slot receives no reply (PC3)",            \
     }
 

@@ -8,10 +8,7 @@
 #include "data/feed/encoder.h"
 #include "mem_test_alloc.h"
 
-#define TEXT(literal)                                                                              \
-    {                                                                                              \
-        (const uint8_t *)(literal), sizeof(literal) - 1                                            \
-    }
+#define TEXT(literal) {(const uint8_t *)(literal), sizeof(literal) - 1}
 
 struct example {
     struct effect effect;

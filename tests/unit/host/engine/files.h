@@ -2,7 +2,6 @@
 /* Copies, lists and corrupts the files of a storage engine under test. A failure fails the test. */
 #pragma once
 
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

@@ -3,7 +3,6 @@
  * record which writes a site has seen. */
 #pragma once
 
-#include <stdbool.h>
 #include <stdint.h>
 
 enum { WRITES_MAX = 1024 };

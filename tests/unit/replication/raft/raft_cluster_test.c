@@ -13,7 +13,7 @@ static jmp_buf check_failure_jump;
 static bool catches_check_failure;
 static char check_failure_text[VIOLATION_TEXT_MAX];
 
-_Noreturn void check_failed(const char *what, const char *file, int line)
+[[noreturn]] void check_failed(const char *what, const char *file, int line)
 {
     snprintf(check_failure_text, sizeof check_failure_text, "%s:%d: check failed: %s", file, line,
              what);

@@ -12,7 +12,7 @@ static jmp_buf check_failure_jump;
 
 /* Replaces the usual check_failed(), so that a failed check() returns to the test instead
  * of aborting. */
-_Noreturn void check_failed(const char *what, const char *file, int line)
+[[noreturn]] void check_failed(const char *what, const char *file, int line)
 {
     (void)what;
     (void)file;

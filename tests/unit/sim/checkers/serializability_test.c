@@ -8,14 +8,8 @@
 
 enum { X, Y, Z };
 #define NEVER UINT64_MAX
-#define READ(txn, key, version)                                                                    \
-    {                                                                                              \
-        txn, key, version, false                                                                   \
-    }
-#define WRITE(txn, key, version)                                                                   \
-    {                                                                                              \
-        txn, key, version, true                                                                    \
-    }
+#define READ(txn, key, version) {txn, key, version, false}
+#define WRITE(txn, key, version) {txn, key, version, true}
 
 static uint32_t found_cycle[4];
 

@@ -250,7 +250,7 @@ static bool may_see_key(const struct client_ctx *c, const struct top_key *k)
 {
     if (client_viewer(c, COMMAND_HOTKEYS_GET).level >= SEES_NAMES) return true;
     return k->id.len <= TOP_KEY_BYTES_MAX &&
-           acl_key_allowed(c->user, command_by_id(COMMAND_HOTKEYS_GET),
+           acl_key_allowed(c->user, ACL_ALL_DATABASES, command_by_id(COMMAND_HOTKEYS_GET),
                            (struct bytes){k->name, k->id.len}, ACL_READ);
 }
 

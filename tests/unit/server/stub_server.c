@@ -283,6 +283,10 @@ __attribute__((weak)) bool tasks_on_iteration(struct server *s)
     return false;
 }
 
+__attribute__((weak)) void task_schedule_wakeup(struct server *, struct instant)
+{
+}
+
 __attribute__((weak)) void tasks_free(struct server *s)
 {
     (void)s;

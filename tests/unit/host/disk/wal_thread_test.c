@@ -123,7 +123,7 @@ static void written_data_is_read_back(void **state)
 static void recreated_file_contains_zeros(void **state)
 {
     struct fixture *fx = *state;
-    uint8_t read_back[8], data[8] = "old life";
+    uint8_t read_back[8], data[8] = "earlier";
     const struct wal_op read = {
         .kind = WAL_OP_READ, .file = 7, .length = sizeof read_back, .into = read_back};
 

@@ -18,8 +18,11 @@ if not cc.version().version_compare({'gcc': '>= 16', 'clang': '>= 22'}.get(cc.ge
         cc.version()), 'Set CC to such a compiler.')
 endif
 
+# The Meson of Debian 12 has no c_std=c23. The native programs generate code during the build.
+foreach is_native : [false, true]
+    add_project_arguments('-std=c23', language: 'c', native: is_native)
+endforeach
 add_project_arguments(
-    '-std=c23', # The Meson of Debian 12 has no c_std=c23.
     '-Wconversion',
     '-Wshadow',
     '-Wswitch-enum',

@@ -33,6 +33,10 @@ add_project_arguments(
     '-fvisibility=hidden',
     language: 'c',
 )
+if cc.get_id() == 'clang'
+    # Integer constants are enumerators. In C23, Clang warns of each one beside a double.
+    add_project_arguments('-Wno-enum-float-conversion', language: 'c')
+endif
 if get_option('slow_checks')
     add_project_arguments('-DSENNIT_CHECK_SLOW', language: 'c')
 endif

@@ -1,11 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 import js from '@eslint/js';
+import { defineConfig } from 'eslint/config';
 import globals from 'globals';
 
 const PARSE_MARKUP = ['innerHTML', 'outerHTML', 'insertAdjacentHTML', 'setHTMLUnsafe',
   'createContextualFragment', 'parseFromString', 'srcdoc', 'write', 'writeln'];
 
-export default [
+export default defineConfig([
   js.configs.recommended,
   {
     rules: {
@@ -25,5 +26,5 @@ export default [
         ...PARSE_MARKUP.map((property) => ({ property, message: 'Names must stay text; use h() from dom.js.' }))],
     },
   },
-  { files: ['tests/browser/*.js'], languageOptions: { globals: globals.node } },
-];
+  { files: ['tests/browser/*.js'], languageOptions: { globals: globals.nodeBuiltin } },
+]);

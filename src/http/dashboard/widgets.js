@@ -36,7 +36,7 @@ const ICONS = {
   resume: 'M5 3.5l7.5 4.5L5 12.5z',
 };
 
-/** @param {keyof ICONS} shape */
+/** @param {keyof typeof ICONS} shape */
 export function icon(shape) {
   return h('svg.icon', { class: `icon-${shape}`, viewBox: '0 0 16 16', 'aria-hidden': 'true' },
     h('path', { d: ICONS[shape] }));

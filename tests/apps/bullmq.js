@@ -2,10 +2,9 @@
 // BullMQ completes every job that was added: plain ones, delayed ones, those that fail at first, and flows.
 // It promises "at least once": a job runs again only if it is reported as stalled, or if recording its
 // completion failed, which counts as an attempt.
-'use strict';
-const assert = require('assert');
-const { FlowProducer, Queue, QueueEvents, Worker } = require('bullmq');
-const { connections, tolerate, retry, until, acrossKill, run } = require('./outage');
+import assert from 'node:assert';
+import { FlowProducer, Queue, QueueEvents, Worker } from 'bullmq';
+import { connections, tolerate, retry, until, acrossKill, run } from './outage.js';
 
 const name = process.argv[2];
 const DELAY_MS = 200;

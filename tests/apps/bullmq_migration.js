@@ -1,12 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 // A BullMQ queue moves from Redis to sennit while jobs are added and processed. PORTS names Redis, then sennit.
 // The clients move on their own: after READONLY or UNBLOCKED, ioredis reconnects and sends the command again.
-'use strict';
-const assert = require('assert');
-const net = require('net');
-const Redis = require('ioredis');
-const { Queue, Worker } = require('bullmq');
-const { host, ports, tolerate, until, run, sleep } = require('./outage');
+import assert from 'node:assert';
+import net from 'node:net';
+import Redis from 'ioredis';
+import { Queue, Worker } from 'bullmq';
+import { host, ports, tolerate, until, run, sleep } from './outage.js';
 
 let port = ports[0];
 

@@ -1,14 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 // The client-side cache of node-redis answers reads by itself, and follows the writes through another server.
-'use strict';
-const assert = require('assert');
-const { createClient } = require('redis');
-const { host, ports, connections, connect, retry, until, acrossKill, run } = require('./outage');
+import assert from 'node:assert';
+import { createClient } from 'redis';
+import { host, ports, connections, connect, retry, until, acrossKill, run } from './outage.js';
 
 run(async () => {
     const writer = connect(connections[2]);
     const reader = await createClient({
-        socket: { host, port: ports[1] }, RESP: 3, clientSideCache: { maxEntries: 100 } }).connect();
+        socket: { host, port: ports[1] }, clientSideCache: { maxEntries: 100 } }).connect();
     const sees = (value) => until(async () => await reader.get('price') === value);
     let price = 0;
     await acrossKill([writer], 10, async () => {

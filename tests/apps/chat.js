@@ -1,14 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 // socket.io with its Redis adapter, on one chat server for each sennit.  A room's messages pass between the
 // two that keep their connections once and in order; the third takes part again when it has a new one.
-'use strict';
-const assert = require('assert');
-const { once } = require('events');
-const http = require('http');
-const { createAdapter } = require('@socket.io/redis-adapter');
-const { Server } = require('socket.io');
-const { io: dial } = require('socket.io-client');
-const { host, connections, connect, until, acrossKill, run, sleep } = require('./outage');
+import assert from 'node:assert';
+import { once } from 'node:events';
+import http from 'node:http';
+import { createAdapter } from '@socket.io/redis-adapter';
+import { Server } from 'socket.io';
+import { io as dial } from 'socket.io-client';
+import { host, connections, connect, until, acrossKill, run, sleep } from './outage.js';
 
 async function member(options, id) {
     const server = http.createServer().listen(0, host);

@@ -1,15 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 // Socket.IO with a cluster client on the Cluster ports. fetchSockets() adds up the subscriber counts
 // of all nodes, and times out unless that many chat servers reply.
-'use strict';
-const { once } = require('events');
-const http = require('http');
-const { createAdapter, createShardedAdapter } = require('@socket.io/redis-adapter');
-const { Cluster } = require('ioredis');
-const { createCluster } = require('redis6');
-const { Server } = require('socket.io');
-const { io: dial } = require('socket.io-client');
-const { host, ports, until, run } = require('./outage');
+import { once } from 'node:events';
+import http from 'node:http';
+import { createAdapter, createShardedAdapter } from '@socket.io/redis-adapter';
+import { Cluster } from 'ioredis';
+import { createCluster } from 'redis';
+import { Server } from 'socket.io';
+import { io as dial } from 'socket.io-client';
+import { host, ports, until, run } from './outage.js';
 
 const nodes = ports.map((port) => ({ host, port }));
 const ignore = () => {};

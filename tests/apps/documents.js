@@ -1,10 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 // Uses every JSON method of node-redis on a shopping cart, and then adds items while the leader is killed.
-'use strict';
-const assert = require('assert');
-const { host, ports, tolerate, retry, acrossKill, run } = require('./outage');
+import assert from 'node:assert';
+import { host, ports, tolerate, retry, acrossKill, run } from './outage.js';
 
-const { createClient } = require(process.argv[2]);
+const { createClient } = await import(process.argv[2]);
 const RESP = Number(process.argv[3]);
 const same = assert.deepStrictEqual;
 

@@ -1,10 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 // rate-limiter-flexible never lets more through than its limit; a request whose answer was lost may have used
 // up a point.
-'use strict';
-const assert = require('assert');
-const { RateLimiterRedis } = require('rate-limiter-flexible');
-const { connections, connect, tolerate, acrossKill, run } = require('./outage');
+import assert from 'node:assert';
+import { RateLimiterRedis } from 'rate-limiter-flexible';
+import { connections, connect, tolerate, acrossKill, run } from './outage.js';
 
 const POINTS = 25;
 

@@ -1,10 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 // Saves different versions of one entity with Redis OM on three servers concurrently. Every server must then return the same one of them.
-'use strict';
-const assert = require('assert');
-const { createClient } = require('redis');
-const { Repository, Schema, EntityId } = require('redis-om');
-const { host, ports, tolerate, run } = require('./outage');
+import assert from 'node:assert';
+import { createClient } from 'redis';
+import { Repository, Schema, EntityId } from 'redis-om';
+import { host, ports, tolerate, run } from './outage.js';
 
 const schema = new Schema('album', {
     title: { type: 'string' },

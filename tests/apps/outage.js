@@ -1,8 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The part of each application that talks to test_node.py.  PORTS names three servers, the leader first.
-'use strict';
-const { setTimeout: sleep } = require('timers/promises');
-const Redis = require('ioredis');
+import { setTimeout as sleep } from 'node:timers/promises';
+import Redis from 'ioredis';
 
 const host = '127.0.0.1';
 const ports = process.env.PORTS.split(' ').map(Number);
@@ -58,4 +57,4 @@ function run(main) {
     main().then(() => process.exit(0), (error) => { console.error(error); process.exit(1); });
 }
 
-module.exports = { host, ports, connections, connect, tolerate, retry, until, acrossKill, run, sleep };
+export { host, ports, connections, connect, tolerate, retry, until, acrossKill, run, sleep };

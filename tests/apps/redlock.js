@@ -1,11 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 // node redlock.js redlock|redlock5: that release of Redlock excludes, whichever server each owner asks.
-'use strict';
-const assert = require('assert');
-const { connections, connect, tolerate, retry, acrossKill, run } = require('./outage');
+import assert from 'node:assert';
+import { connections, connect, tolerate, retry, acrossKill, run } from './outage.js';
 
-const release = process.argv[2];
-const Redlock = release === 'redlock' ? require(release) : require(release).default;
+const { default: Redlock } = await import(process.argv[2]);
 
 function locks(redis, retryCount) {
     const redlock = new Redlock([redis], { retryCount, retryDelay: 5, retryJitter: 5 });

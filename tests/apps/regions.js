@@ -2,13 +2,12 @@
 // A rate limiter (rate-limiter-flexible) and a Redis Streams worker (redis-streams-broker) run in
 // each region of a MODE multi keyspace. Every accepted request counts one point and adds one job.
 // PORTS has one server of each region. test_three_regions.py partitions the regions on request.
-'use strict';
-const assert = require('assert');
-const readline = require('readline');
-const { setTimeout: sleep } = require('timers/promises');
-const Redis = require('ioredis');
-const { RateLimiterRedis } = require('rate-limiter-flexible');
-const { StreamChannelBroker } = require('redis-streams-broker');
+import assert from 'node:assert';
+import readline from 'node:readline';
+import { setTimeout as sleep } from 'node:timers/promises';
+import Redis from 'ioredis';
+import { RateLimiterRedis } from 'rate-limiter-flexible';
+import { StreamChannelBroker } from 'redis-streams-broker';
 
 const STREAM = 'app:jobs';
 const REQUESTS_PER_PHASE = 200;
@@ -68,32 +67,29 @@ async function serve(region, phase) {
 const isDone = (prefix) => [...published.values()].every(
     (job) => !job.startsWith(prefix) || done.has(job));
 
-async function main() {
-    const regions = process.env.PORTS.split(' ').map(Number).map(openRegion);
-    const serveAll = (phase) => Promise.all(regions.map((region) => serve(region, phase)));
+const regions = process.env.PORTS.split(' ').map(Number).map(openRegion);
+const serveAll = (phase) => Promise.all(regions.map((region) => serve(region, phase)));
 
-    // The last region has no worker until the partition has ended, so its jobs arrive late.
-    await Promise.all(regions.slice(0, 2).map(startWorker));
-    await serveAll('before');
-    await request('partition');
-    await serveAll('during');
-    await until(() => isDone('during-0') && isDone('during-1'));
-    assert.ok(![...done].some((job) => job.startsWith('during-2')));
-    await request('heal');
-    await until(() => isDone('during'));
-    await startWorker(regions[2]);
-    await serveAll('after');
+// The last region has no worker until the partition has ended, so its jobs arrive late.
+await Promise.all(regions.slice(0, 2).map(startWorker));
+await serveAll('before');
+await request('partition');
+await serveAll('during');
+await until(() => isDone('during-0') && isDone('during-1'));
+assert.ok(![...done].some((job) => job.startsWith('during-2')));
+await request('heal');
+await until(() => isDone('during'));
+await startWorker(regions[2]);
+await serveAll('after');
 
-    await until(() => isDone(''));
-    for (const { client, limiter } of regions) {
-        await until(async () => (await client.xlen(STREAM)) === POINTS);
-        await until(async () => (await client.xpending(STREAM, 'workers'))[0] === 0);
-        await until(async () => (await limiter.get('visitor')).consumedPoints === POINTS);
-        const entries = await client.xrange(STREAM, '-', '+');
-        assert.deepStrictEqual(new Map(entries.map(([id, [, job]]) => [id, job])), published);
-    }
-    for (const { limiter } of regions)
-        await assert.rejects(limiter.consume('visitor'), { remainingPoints: 0 });
+await until(() => isDone(''));
+for (const { client, limiter } of regions) {
+    await until(async () => (await client.xlen(STREAM)) === POINTS);
+    await until(async () => (await client.xpending(STREAM, 'workers'))[0] === 0);
+    await until(async () => (await limiter.get('visitor')).consumedPoints === POINTS);
+    const entries = await client.xrange(STREAM, '-', '+');
+    assert.deepStrictEqual(new Map(entries.map(([id, [, job]]) => [id, job])), published);
 }
-
-main().then(() => process.exit(0), fail);
+for (const { limiter } of regions)
+    await assert.rejects(limiter.consume('visitor'), { remainingPoints: 0 });
+process.exit(0);

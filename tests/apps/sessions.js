@@ -1,14 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 // express-session with connect-redis on two web servers: a cart that is filled at both in turn loses nothing,
 // and a logout at one holds at the other.
-'use strict';
-const assert = require('assert');
-const { once } = require('events');
-const { RedisStore } = require('connect-redis');
-const express = require('express');
-const session = require('express-session');
-const { createClient } = require('redis');
-const { host, ports, tolerate, retry, acrossKill, run } = require('./outage');
+import assert from 'node:assert';
+import { once } from 'node:events';
+import { RedisStore } from 'connect-redis';
+import express from 'express';
+import session from 'express-session';
+import { createClient } from 'redis';
+import { host, ports, tolerate, retry, acrossKill, run } from './outage.js';
 
 async function shop(port) {
     const client = await createClient({ socket: { host, port } }).on('error', tolerate).connect();

@@ -30,7 +30,7 @@ def run(cluster, program, *args, port_of=lambda s: s.port):
 @pytest.mark.parametrize("app", ["bullmq.js mail", "sessions.js", "limiter.js", "chat.js",
                                  "cache.js", "redlock.js redlock", "redlock.js redlock5",
                                  "documents.js redis 2", "documents.js redis 3",
-                                 "documents.js redis6 2", "documents.js redis6 3"])
+                                 "documents.js redis5 2", "documents.js redis5 3"])
 @pytest.mark.long_except("bullmq.js mail", "redlock.js redlock")
 def test_the_application_outlives_the_leader(make_cluster, app):
     cluster = make_cluster(3, args=SERVER_FLAGS)

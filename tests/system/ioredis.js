@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 // node ioredis.js plain|cluster|sentinel|replica PORT [PASSWORD]: ioredis does its usual work; exit
-// code 0 when all is right.
-'use strict';
-const assert = require('assert');
-const Redis = require('ioredis');
-const { username, tls } = require('./node_security.js');
+// code 0 when all is right. The variable RESP selects the protocol; the library's default is 3.
+import assert from 'node:assert';
+import Redis from 'ioredis';
+import { username, tls } from './node_security.js';
 
 const [what, port, password] = process.argv.slice(2);
+const protocol = Number(process.env.RESP ?? 3);
 
 // The text goes with the first call, and only its hash with those right behind it.
 async function scripts(redis, key) {
@@ -21,7 +21,7 @@ async function scripts(redis, key) {
 }
 
 async function plain(port) {
-    const redis = new Redis({ port, host: '127.0.0.1', username, password, tls,
+    const redis = new Redis({ port, host: '127.0.0.1', username, password, tls, protocol,
         maxRetriesPerRequest: 2 });
     assert.strictEqual(await redis.set('io:a', 'wert ü'), 'OK');
     assert.strictEqual(await redis.get('io:a'), 'wert ü');
@@ -47,9 +47,8 @@ async function plain(port) {
     await assert.rejects(redis.incr('io:text'), /value is not an integer/);
     await assert.rejects(redis.call('NOSUCH'), /unknown command/);
 
-    const found = new Set();
-    for await (const keys of redis.scanStream({ match: 'io:p*', count: 50 }))
-        for (const key of keys) found.add(key);
+    const pages = await Array.fromAsync(redis.scanStream({ match: 'io:p*', count: 50 }));
+    const found = new Set(pages.flat());
     assert.strictEqual(found.size, 1000);
     assert.strictEqual(await redis.unlink(...found), 1000);
 
@@ -64,7 +63,7 @@ async function plain(port) {
 
 async function cluster(port) {
     const redis = new Redis.Cluster([{ host: '127.0.0.1', port }],
-        { scaleReads: 'all', redisOptions: { username, password, tls } });
+        { scaleReads: 'all', redisOptions: { username, password, tls, protocol } });
     for (let i = 0; i < 200; i++) assert.strictEqual(await redis.set(`ioc:${i}`, i), 'OK');
     for (let i = 0; i < 200; i++) assert.strictEqual(await redis.get(`ioc:${i}`), `${i}`);
     assert.strictEqual(await redis.mset('{ioc}1', 'a', '{ioc}2', 'b'), 'OK');
@@ -75,7 +74,7 @@ async function cluster(port) {
 }
 
 async function sentinel(port, role = 'master') {
-    const redis = new Redis({ sentinels: [{ host: '127.0.0.1', port }], name: 'default', role,
+    const redis = new Redis({ sentinels: [{ host: '127.0.0.1', port }], name: 'default', role, protocol,
         username, password, sentinelUsername: username, sentinelPassword: password,
         tls, sentinelTLS: tls, enableTLSForSentinelMode: Boolean(tls) });
     assert.strictEqual(await redis.set('ios:a', 'x'), 'OK');
@@ -85,5 +84,5 @@ async function sentinel(port, role = 'master') {
 }
 
 const replica = (at) => sentinel(at, 'slave');
-({ plain, cluster, sentinel, replica })[what](Number(port)).then(
-    () => process.exit(0), (e) => { console.error(e); process.exit(1); });
+await ({ plain, cluster, sentinel, replica })[what](Number(port));
+process.exit(0);

@@ -146,7 +146,7 @@ class Shell:
                 status, output = self.start(command)
 
     def run_program(self, language, program, expected):
-        path = os.path.join(self.scratch, f"example.{'py' if language == 'python' else 'cjs'}")
+        path = os.path.join(self.scratch, f"example.{'py' if language == 'python' else 'mjs'}")
         with open(path, "w", encoding="utf-8") as file:
             file.write(program)
         status, output = self.start(f"{PROGRAMS[language]} {path}")

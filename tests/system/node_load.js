@@ -2,15 +2,13 @@
 // node node_load.js PREFIX VALUE CLIENTS HOST:PORT...: clients that set each key once and print
 // what they were told, until standard input ends.  One that loses its connection goes to the
 // next server, and sends nothing again.
-'use strict';
-const Redis = require('ioredis');
+import { setTimeout as sleep } from 'node:timers/promises';
+import Redis from 'ioredis';
 
 const [prefix, value, clients, ...hosts] = process.argv.slice(2);
 let stopping = false;
 process.stdin.on('end', () => { stopping = true; });
 process.stdin.resume();
-
-const sleep = (ms) => new Promise((done) => setTimeout(done, ms));
 
 function connect(at) {
     const [host, port] = hosts[at % hosts.length].split(':');
@@ -44,5 +42,5 @@ async function work(i) {
     redis.disconnect();
 }
 
-Promise.all(Array.from({ length: Number(clients) }, (_, i) => work(i))).then(
-    () => process.exit(0), (e) => { console.error(e); process.exit(1); });
+await Promise.all(Array.from({ length: Number(clients) }, (_, i) => work(i)));
+process.exit(0);

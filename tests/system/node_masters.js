@@ -2,18 +2,17 @@
 // node node_masters.js ioredis|node-redis PORT...: a cluster client writes, asks every master for its
 // keys, and prints "ready".  A line on standard input is the word that a server has died: then it
 // writes again.  Exit code 0 when all is right.
-'use strict';
-const assert = require('assert');
-const readline = require('readline');
+import assert from 'node:assert';
+import readline from 'node:readline';
+import { setTimeout as sleep } from 'node:timers/promises';
 
 const KEYS = 300;
 const [library, ...ports] = process.argv.slice(2);
-const sleep = (ms) => new Promise((done) => setTimeout(done, ms));
 
 const libraries = {
     ioredis: async () => {
-        const Redis = require('ioredis');
-        const client = new Redis.Cluster(ports.map((port) => ({ host: '127.0.0.1', port })),
+        const { Cluster } = await import('ioredis');
+        const client = new Cluster(ports.map((port) => ({ host: '127.0.0.1', port })),
             { scaleReads: 'slave' });
         await client.set('first', 1);
         return {
@@ -24,9 +23,8 @@ const libraries = {
             })),
         };
     },
-    // It asks who the masters are when it connects, and again only when it is sent elsewhere.
     'node-redis': async () => {
-        const { createCluster } = require('redis');
+        const { createCluster } = await import('redis');
         const client = createCluster({
             rootNodes: ports.map((port) => ({ url: `redis://127.0.0.1:${port}` })),
             useReplicas: true, defaults: { disableOfflineQueue: true },
@@ -36,10 +34,6 @@ const libraries = {
         return {
             set: (key, value) => client.set(key, value),
             get: (key) => client.get(key),
-            lost: async () => {
-                await client.disconnect();
-                await client.connect();
-            },
             masters: () => client.masters.map((master) => ({
                 size: async () => (await client.nodeClient(master)).dbSize(),
                 keys: async (pattern) => (await client.nodeClient(master)).keys(pattern),
@@ -59,26 +53,22 @@ async function write(client, prefix) {
             } catch (e) {
                 if (Date.now() > until) throw e;
                 await sleep(50);
-                if (client.lost) await client.lost();
             }
         }
     }
 }
 
-async function main() {
-    const client = await libraries[library]();
-    await write(client, library);
-    const masters = client.masters();
-    assert.strictEqual(masters.length, ports.length);
-    const found = (await Promise.all(masters.map((m) => m.keys(`${library}:*`)))).flat();
-    assert.strictEqual(found.length, KEYS);
-    assert.strictEqual(new Set(found).size, KEYS);
-    const all = (await Promise.all(masters.map((m) => m.keys('*')))).flat();
-    const sizes = await Promise.all(masters.map((m) => m.size()));
-    assert.strictEqual(sizes.reduce((a, b) => a + b), all.length);
-    console.log('ready');
-    for await (const _ of readline.createInterface({ input: process.stdin })) break;
-    await write(client, `${library}:again`);
-}
-
-main().then(() => process.exit(0), (e) => { console.error(e); process.exit(1); });
+const client = await libraries[library]();
+await write(client, library);
+const masters = client.masters();
+assert.strictEqual(masters.length, ports.length);
+const found = (await Promise.all(masters.map((m) => m.keys(`${library}:*`)))).flat();
+assert.strictEqual(found.length, KEYS);
+assert.strictEqual(new Set(found).size, KEYS);
+const all = (await Promise.all(masters.map((m) => m.keys('*')))).flat();
+const sizes = await Promise.all(masters.map((m) => m.size()));
+assert.strictEqual(sizes.reduce((a, b) => a + b), all.length);
+console.log('ready');
+for await (const _ of readline.createInterface({ input: process.stdin })) break;
+await write(client, `${library}:again`);
+process.exit(0);

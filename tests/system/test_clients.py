@@ -182,7 +182,9 @@ def run_node(server, script, what, password=None):
 @pytest.mark.parametrize("script,what", [
     ("ioredis.js", "plain"), ("node_redis.js", "plain"), ("ioredis.js", "cluster"),
     ("node_redis.js", "cluster")])
-def test_node_clients(server, script, what):
+@pytest.mark.parametrize("protocol", ["2", "3"])
+def test_node_clients(server, script, what, protocol, monkeypatch):
+    monkeypatch.setenv("RESP", protocol)
     run_node(server, script, what)
 
 
@@ -190,7 +192,9 @@ def test_node_redis_in_cluster_mode_reads_from_replicas(three):
     run_node(three[0], "node_redis.js", "replicas")
 
 
-def test_ioredis_asks_a_sentinel(three):
+@pytest.mark.parametrize("protocol", ["2", "3"])
+def test_ioredis_asks_a_sentinel(three, protocol, monkeypatch):
+    monkeypatch.setenv("RESP", protocol)
     run_node(three[1], "ioredis.js", "sentinel")
 
 

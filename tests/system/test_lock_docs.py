@@ -15,7 +15,8 @@ PROGRAMS = {
     "In Python": ([sys.executable], "# the work\n",
                   "\nimport sys; print('at work', flush=True); sys.stdin.readline()\n"),
     "In JavaScript": (["node"], "// the work\n",
-                      "\nconsole.log('at work'); require('fs').readSync(0, Buffer.alloc(1));\n"),
+                      "\nconsole.log('at work');"
+                      "(await import('node:fs')).readSync(0, Buffer.alloc(1));\n"),
 }
 
 

@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 // Writes keys with a Node.js library. test_client_failover.py describes the protocol.
-'use strict';
-const { createInterface } = require('readline');
-const { setTimeout: sleep } = require('timers/promises');
+import { createInterface } from 'node:readline';
+import { setTimeout as sleep } from 'node:timers/promises';
+import Redis from 'ioredis';
+import { createCluster, createSentinel } from 'redis';
 
 const [mode, ...ports] = process.argv.slice(2);
 const nodes = ports.map((port) => ({ host: '127.0.0.1', port: Number(port) }));
@@ -11,18 +12,17 @@ const ignore = () => {};
 
 // Each function returns the client that writes and, if that is another one, the client that reads.
 const modes = {
-    'ioredis-cluster': () => [new (require('ioredis').Cluster)(nodes).on('error', ignore)],
+    'ioredis-cluster': () => [new Redis.Cluster(nodes).on('error', ignore)],
     'ioredis-sentinel': () => ['master', 'slave'].map((role) =>
-        new (require('ioredis'))({ sentinels: nodes, name, role }).on('error', ignore)),
-    // Version 5 asks for the masters again only after MOVED, so it keeps using a dead server.
-    'node-redis-cluster': async () => [await require('redis6')
-        .createCluster({ rootNodes: nodes.map((socket) => ({ socket })) })
+        new Redis({ sentinels: nodes, name, role }).on('error', ignore)),
+    'node-redis-cluster': async () => [await createCluster(
+        { rootNodes: nodes.map((socket) => ({ socket })) })
         .on('error', ignore).connect()],
-    'node-redis-sentinel': async () => [await require('redis')
-        .createSentinel({ name, sentinelRootNodes: nodes, replicaPoolSize: 1 })
+    'node-redis-sentinel': async () => [await createSentinel(
+        { name, sentinelRootNodes: nodes, replicaPoolSize: 1 })
         .on('error', ignore).connect()],
     'glide-cluster': async () => {
-        const glide = require('@valkey/valkey-glide');
+        const glide = await import('@valkey/valkey-glide');
         glide.Logger.init('off');
         return [await glide.GlideClusterClient.createClient(
             { addresses: nodes, advancedConfiguration: { connectionTimeout: 10000 } })];
@@ -40,11 +40,9 @@ async function write(writer, reader, key) {
     }
 }
 
-(async () => {
-    const [writer, reader = writer] = await modes[mode]();
-    for await (const key of createInterface({ input: process.stdin })) {
-        await write(writer, reader, key);
-        console.log(key);
-    }
-    process.exit(0);
-})();
+const [writer, reader = writer] = await modes[mode]();
+for await (const key of createInterface({ input: process.stdin })) {
+    await write(writer, reader, key);
+    console.log(key);
+}
+process.exit(0);

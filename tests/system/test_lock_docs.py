@@ -14,7 +14,7 @@ HERE = os.path.dirname(os.path.abspath(__file__))
 PROGRAMS = {
     "In Python": ([sys.executable], "# the work\n",
                   "\nimport sys; print('at work', flush=True); sys.stdin.readline()\n"),
-    "In JavaScript": (["node"], "// the work\n",
+    "In JavaScript": (["node", "--input-type=module"], "// the work\n",
                       "\nconsole.log('at work');"
                       "(await import('node:fs')).readSync(0, Buffer.alloc(1));\n"),
 }

@@ -53,7 +53,10 @@ class Browser:
         self.url = url.rstrip("/") + "/"
         self.call("reset", {"viewport": {"width": width, "height": height}, **options})
         self.page("goto", self.url)
-        self.wait("!!document.querySelector('.banner')")
+        try:
+            self.wait("!!document.querySelector('.banner')")
+        except AssertionError as error:
+            raise AssertionError(f"the page did not load: {self.call('problems')}") from error
 
     def eval(self, expression):
         return self.page("evaluate", expression)

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """A headless Chromium with one page, controlled through driver.js."""
+import errno
 import json
 import os
 import shutil
@@ -9,6 +10,14 @@ from cluster import wait_until
 from retries import retry_unless
 
 HERE = os.path.dirname(os.path.abspath(__file__))
+
+
+def check_network_unchanged(messages):
+    """Raises an environmental error (see retries.py) if Chromium has aborted a request because a
+    network interface changed. Concurrent tests with network namespaces cause such changes."""
+    for message in messages:
+        if "net::ERR_NETWORK_CHANGED" in message:
+            raise OSError(errno.ENETRESET, message)
 
 
 class Browser:
@@ -41,6 +50,7 @@ class Browser:
         assert line, "driver.js has exited"
         reply = json.loads(line)
         if "error" in reply:
+            check_network_unchanged([reply["error"]])
             raise RuntimeError(reply["error"])
         return reply["result"]
 
@@ -53,6 +63,7 @@ class Browser:
         self.url = url.rstrip("/") + "/"
         self.call("reset", {"viewport": {"width": width, "height": height}, **options})
         self.page("goto", self.url)
+        check_network_unchanged(self.call("problems"))
         try:
             self.wait("!!document.querySelector('.banner')")
         except AssertionError as error:
@@ -95,5 +106,6 @@ class Browser:
     def check_clean(self, tolerate=None):
         """Checks that there was no console error, no dialog and no request to another origin."""
         problems = [p for p in self.call("problems") if not (tolerate and tolerate in p)]
+        check_network_unchanged(problems)
         assert problems == []
         assert [url for url in self.call("requests") if not url.startswith(self.url)] == []

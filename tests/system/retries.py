@@ -6,7 +6,10 @@ A failed assertion is not among them, because a second run that passes would hid
 import errno
 
 # scripts/test.sh runs a test again only after one of these errors, which the machine causes.
-ENVIRONMENTAL_ERRORS = {errno.EADDRINUSE: "another program uses the port"}
+ENVIRONMENTAL_ERRORS = {
+    errno.EADDRINUSE: "another program uses the port",
+    errno.ENETRESET: "Chromium aborted a request because a network interface changed",
+}
 
 
 class WrongData(AssertionError):

@@ -299,7 +299,7 @@ bool apply_fetch_stored(struct applier *a, unsigned database, const char *name, 
     return reply != NULL;
 }
 
-bool apply_fetch_position(struct applier *a, char text[POSITION_TEXT_MAX], bool *is_mirror)
+static bool locate_position_keyspace(struct applier *a, bool *is_mirror)
 {
     const struct resp_value *reply = APPLY_CALL(a, 0, "KEYSPACE", "INFO", a->position_keyspace);
 
@@ -312,5 +312,22 @@ bool apply_fetch_position(struct applier *a, char text[POSITION_TEXT_MAX], bool 
         database = value_map_get(reply, "database");
     }
     a->position_database = database != NULL ? (unsigned)database->integer : 0;
-    return apply_fetch_stored(a, a->position_database, a->position_name, text, POSITION_TEXT_MAX);
+    return true;
+}
+
+bool apply_fetch_record(struct applier *a, const char *name, char *out, size_t size)
+{
+    for (;;) {
+        const unsigned database = a->position_database;
+        if (apply_fetch_stored(a, database, name, out, size)) return true;
+        if (!bytes_start_with(bytes_of_str(a->error), "READONLY") ||
+            !locate_position_keyspace(a, &(bool){false}) || a->position_database == database)
+            return false;
+    }
+}
+
+bool apply_fetch_position(struct applier *a, char text[POSITION_TEXT_MAX], bool *is_mirror)
+{
+    return locate_position_keyspace(a, is_mirror) &&
+           apply_fetch_record(a, a->position_name, text, POSITION_TEXT_MAX);
 }

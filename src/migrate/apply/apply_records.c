@@ -18,7 +18,7 @@ enum { RECORD_NAME_MAX = POSITION_TEXT_MAX + 32, RECORD_VALUE_MAX = 24, WRITE_AT
 
 static bool read_record(struct applier *a, const char *name, char value[RECORD_VALUE_MAX])
 {
-    return apply_fetch_stored(a, a->position_database, name, value, RECORD_VALUE_MAX);
+    return apply_fetch_record(a, name, value, RECORD_VALUE_MAX);
 }
 
 /* A repeated MIRROR ADVANCE fails, so the record is read again after a failure. */

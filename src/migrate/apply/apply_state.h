@@ -165,6 +165,9 @@ void apply_cache_position(struct applier *a, const char *text);
  * keyspace. */
 MUST_USE bool apply_fetch_position(struct applier *a, char text[POSITION_TEXT_MAX],
                                    bool *is_mirror);
+/* Works like apply_fetch_stored() in the position keyspace. Follows that keyspace if another import
+ * process applies a SWAPDB meanwhile. */
+MUST_USE bool apply_fetch_record(struct applier *a, const char *name, char *out, size_t size);
 /* Copies the text that MIRROR POSITION returns for `name` to `out`. */
 MUST_USE bool apply_fetch_stored(struct applier *a, unsigned database, const char *name, char *out,
                                  size_t size);

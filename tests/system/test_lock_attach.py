@@ -80,7 +80,7 @@ def register(c, name, *keys, ttl=HOUR):
 
 
 def count_keys(c, name):
-    return table(c("LOCK", "INFO", name))["keys"]
+    return table(c("LOCK", "INFO", name)).get("keys", 0)
 
 
 class Case:
@@ -149,7 +149,7 @@ def test_a_key_moves_to_a_second_lock(one):
         first, second = register(c, "first", "k1", "k2"), acquire(c, "second")
         assert c("LOCK", "ATTACH", "second", second, "k2") == 1
         done = run("lock", "list", "--json", "--server", f"127.0.0.1:{one[0].port}")
-        assert {row["name"]: row["keys"] for row in json.loads(done.stdout)}["second"] == 1
+        assert {row["name"]: row.get("keys") for row in json.loads(done.stdout)}["second"] == 1
         assert c("LOCK", "RELEASE", "first", first) == 1
         assert c("MGET", "k1", "k2") == [None, b"1"]
         assert c.transaction(("LOCK", "RELEASE", "second", second), ("GET", "k2")) == [1, None]

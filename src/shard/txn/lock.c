@@ -832,8 +832,9 @@ static void reply_lock_info(const struct shard *s, const struct shard_request *q
                                                : hmap_find(q->lock_queues, hash64(name));
     const uint64_t end_ns = lease != NULL ? lease->end.key
                                           : instant_after_ms(s, remaining_ms(lock)).ns;
+    const uint32_t n_keys = attachments_count(s, (struct lock_grant){name, lock->token});
 
-    reply_map(reply, 7);
+    reply_map(reply, n_keys > 0 ? 7 : 6); /* Some programs read "waiting" as the last element. */
     reply_bulk_str(reply, "name");
     reply_bulk(reply, name);
     reply_map_field_uint(reply, "token", lock->token);
@@ -843,8 +844,7 @@ static void reply_lock_info(const struct shard *s, const struct shard_request *q
     reply_map_field_uint(reply, "left-ms",
                          end_ns > s->now.ns ? (end_ns - s->now.ns) / NS_PER_MS : 0);
     reply_map_field_uint(reply, "waiting", queue == NULL ? 0 : queue->n);
-    reply_map_field_uint(reply, "keys",
-                         attachments_count(s, (struct lock_grant){name, lock->token}));
+    if (n_keys > 0) reply_map_field_uint(reply, "keys", n_keys);
 }
 
 static enum error_code run_lock_info(struct shard *s, const struct shard_request *q,

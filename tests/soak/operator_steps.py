@@ -37,7 +37,7 @@ HIT_A_SERVER = ("restart", "repair", "damage_store", "replace")
 STOP_A_SERVER = ("restart", "damage_store", "replace", "force_failover")
 # These operations replace the scratch keyspaces.
 USE_SCRATCH = ("create", "drop", "adopt", "change_mode", "cycle_modes", "swapdb", "flush", "evict",
-               "refuse_move")
+               "refuse_move", "limit_user")
 # These operations move data or leadership under the clients, so they are chosen more often.
 FREQUENT = ("restart", "reshard", "cycle_modes", "failover", "drain", "replace", "alter")
 # These operations have many steps, so they get one fault after another until they end.

@@ -35,6 +35,7 @@ APART = [
     (features("operation", USE_SCRATCH), features("operation", (*USE_SCRATCH, "expire")),
      "One operation drops the scratch keyspaces while the other waits until they are observed."),
     (BREAK_A_REPLICA, BREAK_A_REPLICA, "Three replicas tolerate one fault at a time."),
+    (["operation lock"], ["operation attach"], "Both need the only keyspace in MODE raft."),
     (["operation drain"], ["operation alter"], "REPLICAS 4 needs all servers of most clusters."),
     (["operation drain"], ["operation replace"], "Both may choose the same server."),
     (["operation repair"], features("operation", (*USE_SCRATCH, "alter", "reshard", "drain")),

@@ -29,9 +29,9 @@ def test_each_reason_names_existing_features():
 
 
 def test_the_chooser_prefers_new_pairs_until_it_has_drawn_all():
-    """Only one step in five has two operations, and almost 200 such pairs exist."""
+    """Only one step in five has two operations, and about 250 such pairs exist."""
     chooser, rng = StepChooser(CONFIGURATIONS[0]), random.Random(1)
-    for _ in range(1200):
+    for _ in range(1500):
         chooser.choose(rng, has_faults=True)
     without_step = pairs_of(chooser.background) | pairs.disaster_pairs(chooser.background)
     assert chooser.possible_pairs() - without_step == chooser.drawn

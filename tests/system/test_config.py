@@ -203,7 +203,8 @@ def test_every_changeable_setting_survives_a_restart(make_cluster, tmp_path):
     assert "memtable-bytes-max" in names
     # The settings that name credentials need real files. Their own tests save them.
     # The settings of the cluster's jobs need the admin socket.
-    skipped = ("tls-", "backup-", "mirror-", "verify-")
+    # The feature level cannot fall.
+    skipped = ("tls-", "backup-", "mirror-", "verify-", "max-feature-level")
     for name in (n for n in names if not n.startswith(skipped) and not n.endswith("-file")):
         old = server.ask("CONFIG", "GET", name)[1].decode()
         new = int(old) - 1 if old.isdigit() else words.get(old, "pubsub 1mb 0 0")

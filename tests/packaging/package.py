@@ -5,13 +5,14 @@ import os
 from roots import copy_source, run
 
 # With SENNIT_PREBUILT, this compiler skips the server's objects and "links" the given binary.
-# All other steps of the package build stay the same.
+# All other steps of the package build stay the same. It has the name of the compiler that the
+# scripts choose and install, and comes first on the PATH.
 PREBUILT_CC = r"""#!/bin/sh
 for arg; do [ "$previous" = -o ] && output=$arg; previous=$arg; done
 case $output in
-sennit) exec cp /prebuilt/sennit sennit ;;
+sennit) exec cp /prebuilt/server sennit ;;
 sennit.p/*.o | *_core.a.p/*.o) exec cp /prebuilt/empty.o "$output" ;;
-*) exec clang-22 "$@" ;;
+*) exec /usr/bin/clang-22 "$@" ;;
 esac
 """
 
@@ -19,9 +20,9 @@ esac
 def write_prebuilt_compiler(directory, binary):
     """Fills the directory that becomes /prebuilt in a root."""
     directory.mkdir(exist_ok=True)
-    (directory / "cc").write_text(PREBUILT_CC)
-    run("strip", "-o", directory / "sennit", binary)
-    run("sh", "-ec", "chmod +x cc; gcc -c -x c /dev/null -o empty.o", cwd=directory)
+    (directory / "clang-22").write_text(PREBUILT_CC)
+    run("strip", "-o", directory / "server", binary)
+    run("sh", "-ec", "chmod +x clang-22; gcc -c -x c /dev/null -o empty.o", cwd=directory)
 
 
 def build(builder, directory, setup=":"):
@@ -30,6 +31,6 @@ def build(builder, directory, setup=":"):
     options = os.environ.get("DEB_BUILD_OPTIONS", "")
     if binary := os.environ.get("SENNIT_PREBUILT"):
         write_prebuilt_compiler(builder / "prebuilt", binary)
-        setup += "; export CC=/prebuilt/cc DPKG_DEB_COMPRESSOR_LEVEL=0"
+        setup += "; export PATH=/prebuilt:$PATH DPKG_DEB_COMPRESSOR_LEVEL=0"
         options += " nostrip"
     return builder.run(f"{setup}; DEB_BUILD_OPTIONS='{options}' /{directory}/scripts/deb.sh")

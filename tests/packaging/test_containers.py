@@ -69,12 +69,12 @@ def build_image(roots, scratch, suite):
     buildah("from", "--name=base", "scratch")
     buildah("add", "base", roots.minimal(suite).path, "/")
     buildah("run", "--isolation=chroot", "base", "sh", "-c", "rm -r /var/lib/apt/lists/*")
-    buildah("config", "--env=PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
-            "base")
+    path = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
     if binary := os.environ.get("SENNIT_PREBUILT"):
         write_prebuilt_compiler(scratch / "prebuilt", binary)
         buildah("add", "base", scratch / "prebuilt", "/prebuilt")
-        buildah("config", "--env=CC=/prebuilt/cc", "base")
+        path = f"/prebuilt:{path}"
+    buildah("config", f"--env=PATH={path}", "base")
     buildah("commit", "--rm", "base", "localhost/debian")
     # The package of Debian 13 already tests an optimized build, in the same slice.
     noopt = "noopt" in os.environ.get("DEB_BUILD_OPTIONS", "") or suite == "trixie"
@@ -124,7 +124,7 @@ def assert_hardened(network, name, login, dns_names):
 @each_image
 def test_the_image_has_no_compiler_and_refuses_to_run_without_a_password(image, work, network,
                                                                          keep):
-    assert image.uid != 0 and not (image.root / "usr/bin/gcc").exists()
+    assert image.uid != 0 and not {"gcc", "clang-22"} & set(os.listdir(image.root / "usr/bin"))
     assert (image.root / "usr/local/share/doc/sennit/NOTICE").exists()
     assert list(image.root.glob("usr/lib/*/libcurl.so.4"))  # The server loads it at run time.
     server = keep(image.start(network, "s1", [], {}, {"/data": image.volume(work / "data")}))

@@ -541,6 +541,12 @@ static bool fetch_sometimes(struct kv_fetcher *f, struct bytes key, enum kv_fetc
     return true;
 }
 
+/* An iterator returns the records of the obsolete generation until they are compacted. */
+static bool is_in_used_generation(struct bytes key)
+{
+    return load_u32be(key.at + 1) != SAMPLE_OBSOLETE_GEN;
+}
+
 static void a_scan_that_misses_the_cache_returns_every_record(void **state)
 {
     (void)state;
@@ -563,10 +569,11 @@ static void a_scan_that_misses_the_cache_returns_every_record(void **state)
         assert_false(kv_is_corrupt(value));
         engine_key_set(&from, key);
         from.at[from.len++] = 0;
-        n++;
+        n += is_in_used_generation(key);
     }
-    for (bool more = kv.ops->seek_in(blocking, BYTES_OF("D"), 1, &key, &value); more; n--)
-        more = kv.ops->next(blocking, &key, &value);
+    for (bool more = kv.ops->seek_in(blocking, BYTES_OF("D"), 1, &key, &value); more;
+         more = kv.ops->next(blocking, &key, &value))
+        n -= is_in_used_generation(key);
     assert_int_equal(n, 0);
     assert_true(n_deferred > 0 && fetcher.tag > n_deferred);
     kv.ops->reader_close(engine, reader);

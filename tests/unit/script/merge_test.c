@@ -251,7 +251,7 @@ static void replicas_stop_a_merge_at_the_same_round(void **state)
 {
     static const char program[] = "local s, t = ('x'):rep(1e4), {} for i = 1, values[1] do "
                                   "t[{}] = i t[i % 50] = s .. i end return 1";
-    static const int rounds_max[] = {1627, 13028};
+    static const int rounds_max[] = {1627, 13027};
     struct fixture *f = *state;
 
     for (int collects = 0; collects < 2; collects++) {

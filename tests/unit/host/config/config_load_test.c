@@ -203,7 +203,8 @@ static size_t sample_values(const struct setting *setting, const char *out[VALUE
         setting_format(setting, setting->max, scratch[n]);
         out[n] = scratch[n];
         n++;
-        setting_format_with_unit(setting, setting->max / 2, scratch[n]);
+        setting_format_with_unit(setting, setting->min + (setting->max - setting->min) / 2,
+                                 scratch[n]);
         out[n] = scratch[n];
         n++;
         break;

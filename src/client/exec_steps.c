@@ -292,7 +292,8 @@ static void refuse_write_after_limit(struct server *s, struct exec_steps *x)
 /* Checks the permissions for the next step, because the user may have changed since the
  * commands were queued. As in Redis, a denied command gets an error and the other commands
  * run. A PING takes the denied command's place in the step. A denied FENCE fails the whole
- * transaction, whose writes would otherwise be unprotected. */
+ * transaction, whose writes would otherwise be unprotected. So does a denied SELECT, because the
+ * following commands would run in another database. */
 static void authorize_step(struct server *s, struct client *c)
 {
     struct exec_steps *x = c->exec_steps;
@@ -318,7 +319,8 @@ static void authorize_step(struct server *s, struct client *c)
                      "accumulated and the EXEC call. This command is no longer allowed for "
                      "the following reason: %.*s",
                      (int)why.len, (const char *)why.at);
-        if (command_guards_exec(e->command)) fail_step(s, x, buf_bytes(&error));
+        if (command_guards_exec(e->command) || e->command->id == COMMAND_SELECT)
+            fail_step(s, x, buf_bytes(&error));
         store_command_reply(x, e, buf_bytes(&error));
         e->command = command_by_id(COMMAND_PING);
         /* A PING command, in the encoding of forward_put_command(). */

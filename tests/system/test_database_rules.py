@@ -210,11 +210,20 @@ def test_a_change_applies_to_queued_and_blocked_commands(cluster):
     with tenant(server, 2) as queued, tenant(server, 2) as blocked, server.conn() as admin:
         blocked.send("BLPOP", "list", 0)
         wait_until(lambda: any(row["cmd"] == "blpop" for row in clients(admin)))
-        queued.pipeline([("MULTI",), ("SET", "a", 1), ("SELECT", 1), ("SET", "b", 1), ("SELECT", 2),
-                         ("SET", "c", 1)])
+        queued.pipeline([("MULTI",), ("SET", "a", 1), ("SELECT", 1), ("SET", "b", 1)])
         assert admin("ACL", "SETUSER", "tenant", "db=1") == "OK"
         assert blocked.read() == DENIED
-        assert [isinstance(reply, Error) for reply in queued("EXEC")] == [
-            True, False, False, True, False]
+        assert [isinstance(reply, Error) for reply in queued("EXEC")] == [True, False, False]
     assert run_in(server, 2, "KEYS", "*") == []
-    assert sorted(run_in(server, 1, "KEYS", "*")) == [b"b", b"c"]
+    assert run_in(server, 1, "KEYS", "*") == [b"b"]
+
+
+@pytest.mark.parametrize("command", [("FLUSHDB",), ("DEL", "live")])
+def test_no_command_runs_after_a_queued_select_that_is_now_denied(cluster, command):
+    server = cluster[2]
+    set_tenant(server, *FULL, "db=1,2")
+    with tenant(server, 1) as c:
+        assert c.pipeline([("SET", "live", 1), ("MULTI",), ("SELECT", 2), command])[0] == "OK"
+        assert server.ask("ACL", "SETUSER", "tenant", "db=1") == "OK"
+        assert c("EXEC").code == "NOPERM"
+        assert c("GET", "live") == b"1"

@@ -28,20 +28,24 @@ static void make_key_in_shard(const struct resp_value *row, const char *prefix,
     }
 }
 
-/* Reads the log index of `shard` from a session token that has a position for only that
- * shard. Returns false for any other token. client/session_token.c defines the format. */
+/* Reads the log index of `shard` from a session token. Returns false if the token has no position
+ * for that shard. client/session_token.c defines the format. */
 static bool decode_session_token(struct bytes token, int64_t shard, int64_t *index)
 {
     struct cursor in = cursor_of(token);
-    uint64_t cluster, n, group, position;
-    uint8_t format;
+    uint64_t cluster, n, group, position, term;
+    uint8_t format, is_settled;
 
     if (!get_u8(&in, &format) || format != TOKEN_FORMAT || !get_u64(&in, &cluster) ||
-        !get_varint(&in, &n) || n != 1 || !get_varint(&in, &group) || group != (uint64_t)shard ||
-        !get_varint(&in, &position))
+        !get_varint(&in, &n))
         return false;
-    *index = (int64_t)position;
-    return true;
+    while (n-- > 0 && get_varint(&in, &group) && get_varint(&in, &position) &&
+           get_varint(&in, &term) && get_u8(&in, &is_settled)) {
+        if (group != (uint64_t)shard) continue;
+        *index = (int64_t)position;
+        return true;
+    }
+    return false;
 }
 
 static bool query_session_index(struct cluster_link *link, int64_t shard, int64_t *index)

@@ -44,6 +44,16 @@ def create(cluster, name, policy):
     assert cluster[0].ask("KEYSPACE", "CREATE", name, *policy.split()) == "OK"
 
 
+def test_the_wait_ends_after_a_resharding_in_mode_multi(make_cluster):
+    """Each session token then has a second position, which the command did not expect."""
+    cluster = make_cluster(3, binary=SERVER)
+    create(cluster, "cache", "MODE primary")
+    create(cluster, "carts", "MODE multi")
+    with cluster[0].conn(timeout=120) as c:
+        assert c("KEYSPACE", "ALTER", "carts", "SHARDS", 2) == "OK"
+    assert_safe(cluster[0])
+
+
 @pytest.mark.slow
 def test_rolling_restart_under_load_loses_no_acknowledged_write(make_cluster):
     cluster = make_cluster(3, binary=SERVER)

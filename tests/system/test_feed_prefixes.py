@@ -243,6 +243,34 @@ def test_no_byte_of_another_key_reaches_the_tools(one, target, mode):
         wait_copied(s, target, inside)
 
 
+def test_the_tools_refuse_prefixes_that_no_key_can_have(one, target):
+    s, k = one[0], create(one)
+    execute(s, ("SET", f"{k}:eu:1", 1))
+    for prefix in ("eu:", k + "x"):
+        assert f"start the prefix with '{k}:'" in once(s, k, *flags(prefix), code=1)
+        for other in ([], ["--compare"]):
+            assert "no --prefix can match" in run_mirror(s, target, k, *flags(prefix), *other,
+                                                         code=1)
+    for prefix in (k[:1], k, f"{k}:e"):
+        assert f"{k}:eu:1" in str(once(s, k, *flags("{" + k, prefix)))
+
+
+@pytest.mark.slow
+def test_a_comparison_of_default_includes_adopted_keys(make_cluster):
+    s, target = make_cluster(1)[0], make_cluster(1)[0]
+    words = ["default", *flags("cfg:eu:")]
+    execute(s, ("SET", "cfg:eu:1", "first"))
+    with Mirror(s, target, *words):
+        wait_until(lambda: target.ask("GET", "cfg:eu:1") == b"first", 60)
+        execute(s, ("KEYSPACE", "CREATE", "cfg", "MODE", "raft", "ADOPT"))
+        execute(s, ("SET", "cfg:eu:1", "second"))
+        wait_until(lambda: target.ask("GET", "cfg:eu:1") == b"second", 60)
+        assert "cfg: no key differs" in run_mirror(s, target, *words, "--compare", code=0)
+    execute(s, ("SET", "cfg:eu:1", "third"))
+    assert "has another value" in run_mirror(s, target, *words, "--compare", "--timeout", "1s",
+                                             code=1)
+
+
 @pytest.mark.slow
 def test_a_partial_copy_keeps_its_prefixes_and_is_no_standby(one, make_cluster):
     s, k, target = one[0], create(one), make_cluster(1)[0]

@@ -6,6 +6,7 @@
 #include "base/text.h"
 #include "libclient/report.h"
 #include "mirror/diff/compare.h"
+#include "mirror/feed/reader.h"
 #include "mirror/feed/source.h"
 
 enum { ATTEMPTS_MAX = 3, RETRY_PAUSE_MS = 1000 };
@@ -43,6 +44,30 @@ static bool read_catalog(struct scanner *side, char catalog_name[64], struct buf
     return true;
 }
 
+/* Reduces `names` to the named keyspaces, and to those that a mirror of `default` also copies
+ * because they have adopted its keys. Returns an exit code. */
+static int select_keyspaces(struct comparer *c, const struct mirror_options *o, struct buf *names)
+{
+    struct buf selected = buf_new(names->mem);
+    struct target_keyspace *copy;
+    struct keyspace_state state;
+    struct bytes name;
+    int code = 0;
+
+    for (int i = 0; i < o->keyspaces.n; i++)
+        buf_put_blob(&selected, bytes_of_str(o->keyspaces.items[i]));
+    for (struct cursor in = cursor_of(buf_bytes(names));
+         code == 0 && arg_list_contains(&o->keyspaces, "default") && get_blob(&in, &name);) {
+        if (target_get_fresh(&c->target, name, &copy) != MIRROR_OK)
+            code = print_problem("%s", c->target.error);
+        else if (get_saved_state(copy, &state) && (state.flags & KEYSPACE_IS_ADOPTED) != 0)
+            carried_set(&selected, "", name, true);
+    }
+    buf_free(names);
+    *names = selected;
+    return code;
+}
+
 /* Lists the keyspaces to compare. Returns an exit code. */
 static int prepare(struct comparer *c, const struct mirror_options *o, struct buf *names)
 {
@@ -58,10 +83,10 @@ static int prepare(struct comparer *c, const struct mirror_options *o, struct bu
         if (!carried_contains(buf_bytes(names), "", bytes_of_str(o->keyspaces.items[i])))
             return print_problem("%s: %s", o->keyspaces.items[i],
                                  error_by_code(ERROR_NOKEYSPACE)->text);
-    if (o->keyspaces.n > 0) names->len = 0;
     for (int i = 0; i < o->keyspaces.n; i++)
-        buf_put_blob(names, bytes_of_str(o->keyspaces.items[i]));
-    return 0;
+        if (!feed_check_prefixes(&c->sides[SIDE_SOURCE].link, &o->prefixes, o->keyspaces.items[i]))
+            return print_problem("%s", c->sides[SIDE_SOURCE].link.error);
+    return o->keyspaces.n > 0 ? select_keyspaces(c, o, names) : 0;
 }
 
 /* ---- the output ---- */

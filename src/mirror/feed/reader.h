@@ -162,6 +162,10 @@ const struct resp_value *feed_reply_entries(const struct resp_value *reply);
 void feed_reader_notify(struct feed_reader *r, int n, const char *const *args);
 /* Sends KEYSPACE FEED with the reader's prefixes, as feed_reader_query() does. */
 const struct resp_value *feed_reader_list_streams(struct feed_reader *r, const char *keyspace);
+/* Returns false, with the reason in link->error, if no key of the keyspace can start with any of
+ * the prefixes. `prefixes` may be NULL or empty. */
+MUST_USE bool feed_check_prefixes(struct cluster_link *link, const struct arg_list *prefixes,
+                                  const char *keyspace);
 /* Adds the current streams of a keyspace in slot order, starting after `id` ("0" or "$").
  * Returns false on failure, with the reason in link.error. */
 MUST_USE bool feed_reader_add_keyspace(struct feed_reader *r, const char *keyspace, const char *id);

@@ -7,6 +7,7 @@
 #include <stdlib.h>
 
 #include "base/buf.h"
+#include "base/minmax.h"
 #include "host/os/allocation.h"
 #include "host/os/memory.h"
 #include "meta/feed/feed_name.h"
@@ -68,8 +69,36 @@ const struct resp_value *feed_reader_list_streams(struct feed_reader *r, const c
     return feed_reader_query(r, n, args);
 }
 
+/* The keys of a keyspace without a database start with "name:" or "{name:". */
+static bool prefix_fits_keyspace(const char *prefix, const char *keyspace)
+{
+    const size_t len = strlen(keyspace);
+
+    prefix += prefix[0] == '{';
+    return strncmp(prefix, keyspace, min_u64(strlen(prefix), len)) == 0 &&
+           (strlen(prefix) <= len || prefix[len] == ':');
+}
+
+bool feed_check_prefixes(struct cluster_link *link, const struct arg_list *prefixes,
+                         const char *keyspace)
+{
+    bool fits = prefixes == NULL || prefixes->n == 0 || strcmp(keyspace, "default") == 0;
+
+    for (int i = 0; !fits && i < prefixes->n; i++)
+        fits = prefix_fits_keyspace(prefixes->items[i], keyspace);
+    if (fits) return true;
+    const struct resp_value *info = link_call_checked(link,
+                                                      COMMAND_WORDS("KEYSPACE", "INFO", keyspace));
+    return info != NULL &&
+           (value_map_get(info, "database") != NULL ||
+            link_fail(link,
+                      "no --prefix can match a key of keyspace '%s'; start the prefix with '%s:'",
+                      keyspace, keyspace));
+}
+
 bool feed_reader_add_keyspace(struct feed_reader *r, const char *keyspace, const char *id)
 {
+    if (!feed_check_prefixes(&r->link, r->options.prefixes, keyspace)) return false;
     const struct resp_value *names = feed_reader_list_streams(r, keyspace);
 
     if (names == NULL) return false;

@@ -63,10 +63,11 @@ static bool accepts_prefixes(const struct mirror_options *options, const struct 
     struct feed_reader r;
 
     if (options->prefixes.n == 0) return true;
-    const bool ok = feed_reader_open(
-                        &r, address,
-                        &(struct feed_reader_options){.prefixes = &options->prefixes}) &&
-                    feed_reader_list_streams(&r, "*") != NULL;
+    bool ok = feed_reader_open(&r, address,
+                               &(struct feed_reader_options){.prefixes = &options->prefixes}) &&
+              feed_reader_list_streams(&r, "*") != NULL;
+    for (int i = 0; ok && address == &options->from && i < options->keyspaces.n; i++)
+        ok = feed_check_prefixes(&r.link, &options->prefixes, options->keyspaces.items[i]);
     if (!ok) print_problem("%s: cannot use --prefix: %s", side, r.link.error);
     feed_reader_close(&r);
     return ok;

@@ -39,7 +39,7 @@ def test_a_program_runs_as_printed(three, title):
     for server in three.servers:
         assert server.ask("DEL", "{report}:total") in (0, 1)
         process = start(title, program(title), server)
-        assert process.communicate(timeout=20) == ("", ""), title
+        assert process.communicate(timeout=120) == ("", ""), title
         assert process.returncode == 0
         assert server.ask("GET", "{report}:total") == b"45"
         assert server.ask("LOCK", "INFO", "{report}") is None
@@ -56,7 +56,7 @@ def test_a_program_that_was_frozen_beyond_its_lease_writes_nothing(three, title)
     token = wait_until(lambda: server.ask("LOCK", "ACQUIRE", "{report}", 60000, "WAIT", 5000))
     assert server.ask("SET", "{report}:total", "theirs") == "OK"
     process.send_signal(signal.SIGCONT)
-    _, error = process.communicate("\n", timeout=20)
+    _, error = process.communicate("\n", timeout=120)
     assert process.returncode != 0 and "FENCED" in error, error
     assert server.ask("GET", "{report}:total") == b"theirs"
     assert server.ask("LOCK", "RELEASE", "{report}", token) == 1

@@ -2,9 +2,9 @@
 /* The permissions of the user for whom a shard evaluates a command.
  *
  * The client's server checks each command and its key arguments before the command goes to a shard.
- * Some commands also use keys that are not among their arguments: scripts, SORT with BY or GET, and
- * commands that list keys. These commands check the caller's permissions during their evaluation.
- * src/route/request/authorize.c implements the callbacks. */
+ * Some commands also use keys that are not among their arguments: scripts, SORT with BY or GET,
+ * LOCK RELEASE, and commands that list keys. These commands check the caller's permissions during
+ * their evaluation. src/route/request/authorize.c implements the callbacks. */
 #pragma once
 
 #include "data/command.h"
@@ -35,7 +35,8 @@ struct caller_permissions {
 /* Returns whether the evaluation of a command depends on the caller's permissions. */
 static inline bool command_needs_caller_permissions(const struct command *c)
 {
-    return command_uses_undeclared_keys(c) || (c->flags & CF_FANOUT) != 0;
+    return command_uses_undeclared_keys(c) || (c->flags & CF_FANOUT) != 0 ||
+           c->id == COMMAND_LOCK_RELEASE;
 }
 
 /* Returns whether the reply to `command` may reveal the name or the value of `key`. `caller`

@@ -195,6 +195,13 @@ def test_with_tls_users_and_a_killed_leader(make_cluster):
         token = register(c, "app:held", "app:a", "app:b")
         assert c("LOCK", "ATTACH", "app:held", token, "other:k").code == "NOPERM"
         register(c, "app:abandoned", "app:c", ttl=1000)
+        with leader.conn() as admin:
+            foreign = register(admin, "app:foreign", "other:attached")
+            assert admin("AUTH", "app", "word") == "OK"
+            for app in (c, admin):
+                release = ("LOCK", "RELEASE", "app:foreign", foreign)
+                assert app(*release).code == app.transaction(release)[0].code == "NOPERM"
+                assert app("GET", "other:attached") == b"1"
         leader.kill9()
         cluster.wait_writes(survivor)
         assert ask("SET", "app:b", 2) == "OK"

@@ -164,7 +164,7 @@ static inline enum shard_refusal run_command_locally(struct server *s,
         .now = s->wall,
         .monotonic_now = s->now,
         .outbox = command_is_script(call->command) ? route_reset_outbox(s) : NULL,
-        .caller = UNLIKELY(c->is_restricted) && command_uses_undeclared_keys(call->command)
+        .caller = UNLIKELY(c->is_restricted) && command_needs_caller_permissions(call->command)
                       ? caller_of_client(s, c)
                       : NULL,
         .usage = c->is_importing ? NULL : &s->keyspace_stats.usage,

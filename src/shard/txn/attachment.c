@@ -5,6 +5,7 @@
 #include "base/dlist.h"
 #include "base/hash.h"
 #include "base/mutation.h"
+#include "data/caller.h"
 #include "data/eval.h"
 #include "meta/reshard.h"
 #include "shard/txn/hooks.h"
@@ -374,6 +375,19 @@ bool attachments_are_claimed(const struct shard *s, struct lock_grant lock)
     while (a != NULL && !txn_is_key_locked(s, key_of(a)))
         a = attachment_at(a->link.next);
     return a != NULL && !IS_MUTANT(s->config.mutant, attach_ignores_claims);
+}
+
+/* A key needs the same permission as the lock's name. */
+bool attachments_may_be_released(const struct shard *s, struct lock_grant lock,
+                                 const struct command_call *call)
+{
+    for (const struct attachment *a = first_key(find_group(s, lock));
+         a != NULL && call->caller != NULL; a = attachment_at(a->link.next)) {
+        const struct bytes args[] = {call->args[0], call->args[1], key_of(a), call->args[3]};
+        if (!call->caller->may_run(call->caller, call->command, args, call->n_args, NULL))
+            return false;
+    }
+    return true;
 }
 
 /* A corrupt key must be repaired first, because the other replicas need its type. */

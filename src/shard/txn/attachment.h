@@ -56,6 +56,9 @@ uint32_t attachments_count(const struct shard *s, struct lock_grant lock);
 void attachments_collect_claims(const struct shard *s, struct lock_grant lock, struct buf *claims);
 /* Returns whether a transaction holds a key of the lock. */
 bool attachments_are_claimed(const struct shard *s, struct lock_grant lock);
+/* Returns whether the caller of this LOCK RELEASE may write each of the lock's keys. */
+bool attachments_may_be_released(const struct shard *s, struct lock_grant lock,
+                                 const struct command_call *call);
 /* Returns whether work without a client can delete the lock's keys now. */
 bool attachments_can_expire(struct shard *s, struct lock_grant lock);
 /* Adds the deletion of the lock's keys to the current entry, with the effect flags `flags`. */

@@ -671,6 +671,9 @@ static enum error_code run_lock_release(struct shard *s, const struct command_ca
     const enum error_code error = check_token(s, name, call->args[3], &lock);
 
     if (error != ERROR_NONE && error != ERROR_FENCED) return error;
+    if (error == ERROR_NONE &&
+        !attachments_may_be_released(s, (struct lock_grant){name, lock.token}, call))
+        return ERROR_ATTACH_DENIED;
     reply_int(call->reply, error == ERROR_NONE);
     if (error == ERROR_FENCED) return ERROR_NONE;
     attachments_delete_keys(s, (struct lock_grant){name, lock.token}, 0);

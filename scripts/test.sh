@@ -28,6 +28,7 @@ slices=(
     'release matrix soak & model:long'
     'release long_system:'{1..4}'/4 &'
     'packaging:bookworm & exhaustive:multi'
+    'packaging:rebuilds &'
     'packaging:trixie &'
     '& exhaustive:paxos exhaustive:reshard swarm'
     'packaging:others & simulator:long'

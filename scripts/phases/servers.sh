@@ -31,13 +31,14 @@ phase_corrupt_stores() {
     SENNIT_LONG=1 run_pytest -n 3 tests/system/test_store_parts.py --tier long -k $corrupt_stores_test
 }
 
-# The part is a Debian release, or `others`.
+# The part is a Debian release, `rebuilds` or `others`. Tests that share a build are in one part.
 phase_packaging() {
-    local bookworm='bookworm or identical' tests=$1 options=()
+    local bookworm='bookworm or production' rebuilds='identical or git_url' tests=$1 options=()
     case $1 in
     bookworm) tests=$bookworm ;;
+    rebuilds) tests=$rebuilds ;;
     trixie) options=(-n 3 --dist loadfile) ;; # Each file has a root, and often waits for apt.
-    others) tests="not ($bookworm or trixie)" ;;
+    others) tests="not ($bookworm or $rebuilds or trixie)" ;;
     esac
     SENNIT_LONG=1 SENNIT_ROOTS=${SENNIT_ROOTS:-$work/roots} \
         run_pytest tests/packaging --tier long -k "$tests" "${options[@]}"

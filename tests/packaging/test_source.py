@@ -3,6 +3,7 @@
 
 CI itself runs those commands on Debian 12. A whole run of scripts/test.sh does not fit into a
 slice, so these tests run the parts that depend most on the compiler, the libraries and Python.
+None of those parts needs Node.js 26, which Debian lacks.
 """
 import pytest
 

@@ -104,7 +104,8 @@ static void remove_all_streams(struct feed_job *job)
 
 static bool add_keyspace_streams(struct feed_job *job, const char *id)
 {
-    return feed_reader_add_keyspace(&job->reader, job->keyspace, id) ||
+    return (feed_check_prefixes(&job->reader.link, job->reader.options.prefixes, job->keyspace) &&
+            feed_reader_add_keyspace(&job->reader, job->keyspace, id)) ||
            print_failure("%s", job->reader.link.error);
 }
 

@@ -9,6 +9,7 @@
 
 #include "admin/health/threshold.h"
 #include "base/minmax.h"
+#include "host/os/allocation.h"
 #include "host/os/memory.h"
 #include "libclient/output/json_print.h"
 
@@ -22,8 +23,7 @@ static struct site_backlog *find_or_add_pair(struct site_backlogs *s, struct byt
     for (uint32_t i = 0; i < s->n; i++)
         if (bytes_equal(s->pairs[i].from, from) && bytes_equal(s->pairs[i].to, to))
             return &s->pairs[i];
-    s->pairs = realloc(s->pairs, (s->n + 1) * sizeof *s->pairs);
-    check(s->pairs != NULL);
+    s->pairs = realloc_or_exit(s->pairs, (s->n + 1) * sizeof *s->pairs);
     s->pairs[s->n] = (struct site_backlog){.from = from, .to = to};
     return &s->pairs[s->n++];
 }

@@ -96,7 +96,7 @@ void up_print_log_tail(const struct local_cluster *up, const struct up_server *s
     up_server_path(up, s, ".log", path);
     FILE *f = fopen(path, "re");
     if (f == NULL) return;
-    if (fseek(f, -LOG_TAIL_BYTES, SEEK_END) != 0) rewind(f);
+    if (fseek(f, -LOG_TAIL_BYTES, SEEK_END) != 0) (void)fseek(f, 0, SEEK_SET);
     const size_t len = fread(text, 1, LOG_TAIL_BYTES, f);
     text[len] = 0;
     fclose(f);

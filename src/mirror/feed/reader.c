@@ -113,6 +113,33 @@ const struct resp_value *feed_reader_query(struct feed_reader *r, int n, const c
     return NULL;
 }
 
+/* The keys of a keyspace without a database start with "name:" or "{name:". */
+static bool prefix_fits_keyspace(const char *prefix, const char *keyspace)
+{
+    const size_t len = strlen(keyspace);
+
+    prefix += prefix[0] == '{';
+    return strncmp(prefix, keyspace, min_u64(strlen(prefix), len)) == 0 &&
+           (strlen(prefix) <= len || prefix[len] == ':');
+}
+
+bool feed_check_prefixes(struct cluster_link *link, const struct arg_list *prefixes,
+                         const char *keyspace)
+{
+    bool fits = prefixes == NULL || prefixes->n == 0 || strcmp(keyspace, "default") == 0;
+
+    for (int i = 0; !fits && i < prefixes->n; i++)
+        fits = prefix_fits_keyspace(prefixes->items[i], keyspace);
+    if (fits) return true;
+    const struct resp_value *info = link_call_checked(link,
+                                                      COMMAND_WORDS("KEYSPACE", "INFO", keyspace));
+    return info != NULL &&
+           (value_map_get(info, "database") != NULL ||
+            link_fail(link,
+                      "no --prefix can match a key of keyspace '%s'; start the prefix with '%s:'",
+                      keyspace, keyspace));
+}
+
 /* ---- failures ---- */
 
 /* Stops the stream. `code` precedes `text` in the event's error reply. */

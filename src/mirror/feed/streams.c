@@ -7,7 +7,6 @@
 #include <stdlib.h>
 
 #include "base/buf.h"
-#include "base/minmax.h"
 #include "host/os/allocation.h"
 #include "host/os/memory.h"
 #include "meta/feed/feed_name.h"
@@ -44,9 +43,8 @@ struct feed_stream *feed_reader_add_stream(struct feed_reader *r, struct bytes n
     if (!parse_feed_stream_name(name, &parts) || !feed_id_is_valid(id) ||
         feed_reader_find_stream(r, name) != NULL)
         return NULL;
-    struct feed_stream *s = malloc(sizeof *s);
-    r->streams = realloc(r->streams, (r->n_streams + 1) * sizeof(struct feed_stream *));
-    check(s != NULL && r->streams != NULL);
+    struct feed_stream *s = malloc_or_exit(sizeof *s);
+    r->streams = realloc_or_exit(r->streams, (r->n_streams + 1) * sizeof(struct feed_stream *));
     *s = (struct feed_stream){.name = feed_copy_text(name),
                               .keyspace = feed_copy_text(parts.keyspace),
                               .shard = parts.shard,
@@ -69,36 +67,8 @@ const struct resp_value *feed_reader_list_streams(struct feed_reader *r, const c
     return feed_reader_query(r, n, args);
 }
 
-/* The keys of a keyspace without a database start with "name:" or "{name:". */
-static bool prefix_fits_keyspace(const char *prefix, const char *keyspace)
-{
-    const size_t len = strlen(keyspace);
-
-    prefix += prefix[0] == '{';
-    return strncmp(prefix, keyspace, min_u64(strlen(prefix), len)) == 0 &&
-           (strlen(prefix) <= len || prefix[len] == ':');
-}
-
-bool feed_check_prefixes(struct cluster_link *link, const struct arg_list *prefixes,
-                         const char *keyspace)
-{
-    bool fits = prefixes == NULL || prefixes->n == 0 || strcmp(keyspace, "default") == 0;
-
-    for (int i = 0; !fits && i < prefixes->n; i++)
-        fits = prefix_fits_keyspace(prefixes->items[i], keyspace);
-    if (fits) return true;
-    const struct resp_value *info = link_call_checked(link,
-                                                      COMMAND_WORDS("KEYSPACE", "INFO", keyspace));
-    return info != NULL &&
-           (value_map_get(info, "database") != NULL ||
-            link_fail(link,
-                      "no --prefix can match a key of keyspace '%s'; start the prefix with '%s:'",
-                      keyspace, keyspace));
-}
-
 bool feed_reader_add_keyspace(struct feed_reader *r, const char *keyspace, const char *id)
 {
-    if (!feed_check_prefixes(&r->link, r->options.prefixes, keyspace)) return false;
     const struct resp_value *names = feed_reader_list_streams(r, keyspace);
 
     if (names == NULL) return false;

@@ -53,7 +53,7 @@ static void add_key(struct run *r, struct key_digests *d, enum side side, uint32
     struct buf effects = buf_new(&r->mem), hashes = buf_new(&r->mem);
     char name[16];
 
-    for (uint8_t n = 0; n < k->n_elements; n++) {
+    for (uint8_t n = 0; n < (uint8_t)k->n_elements; n++) {
         struct effect e = {EFFECT_PUT, .type = ITEM_STRING, .key = name_of(i, name),
                            .value = {(const uint8_t[]){n, k->elements[n]}, 2},
                            .expires_at_ms = r->bug == OMITS_TTL ? 0 : k->expires_at_ms};

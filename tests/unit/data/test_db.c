@@ -54,8 +54,9 @@ static struct test_db_entry *entry_add(struct test_db *db, struct bytes key)
 {
     if (db->n_entries == db->entries_cap) {
         db->entries_cap = db->entries_cap > 0 ? db->entries_cap * 2 : 8;
-        db->entries = realloc(db->entries, db->entries_cap * sizeof *db->entries);
-        check(db->entries != NULL);
+        void *grown = realloc(db->entries, db->entries_cap * sizeof *db->entries);
+        check(grown != NULL);
+        db->entries = grown;
     }
     db->entries[db->n_entries] = (struct test_db_entry){.key = copy_bytes(key),
                                                         .value = copy_bytes(BYTES_OF(""))};
@@ -252,8 +253,9 @@ static void on_page_put(void *ctx, uint64_t number, struct bytes content, bool i
     if (p != NULL) {
         retire_page(db, p->value);
     } else {
-        db->pages = realloc(db->pages, (db->n_pages + 1) * sizeof *db->pages);
-        check(db->pages != NULL);
+        void *grown = realloc(db->pages, (db->n_pages + 1) * sizeof *db->pages);
+        check(grown != NULL);
+        db->pages = grown;
         p = &db->pages[db->n_pages++];
     }
     *p = (struct test_db_page){s->id, number, copy_bytes(content)};

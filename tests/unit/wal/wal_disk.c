@@ -162,7 +162,9 @@ static void op_write(struct disk *disk, const struct wal_op *op)
     memcpy(f->cached + op->offset, op->data.at, op->data.len);
     if (f->n_unsynced == f->cap_unsynced) {
         f->cap_unsynced = f->cap_unsynced * 2 + 8;
-        f->unsynced = realloc(f->unsynced, f->cap_unsynced * sizeof *f->unsynced);
+        void *grown = realloc(f->unsynced, f->cap_unsynced * sizeof *f->unsynced);
+        assert_non_null(grown);
+        f->unsynced = grown;
     }
     f->unsynced[f->n_unsynced++] = (struct disk_write){op->offset, op->length};
 }
@@ -246,7 +248,9 @@ static void record_list_add(struct record_list *list, const struct wal_record *r
 {
     if (list->n == list->cap) {
         list->cap = list->cap * 2 + 64;
-        list->at = realloc(list->at, list->cap * sizeof *list->at);
+        void *grown = realloc(list->at, list->cap * sizeof *list->at);
+        assert_non_null(grown);
+        list->at = grown;
     }
     struct record_copy *copy = &list->at[list->n++];
     *copy = (struct record_copy){*record, malloc(record->body.len + 1)};

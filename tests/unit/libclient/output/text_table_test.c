@@ -14,7 +14,7 @@ enum { TEXT_MAX = 512 };
 
 static const char *read_back(FILE *out, char text[TEXT_MAX])
 {
-    rewind(out);
+    assert_int_equal(fseek(out, 0, SEEK_SET), 0);
     text[fread(text, 1, TEXT_MAX - 1, out)] = 0;
     assert_int_equal(fclose(out), 0);
     return text;

@@ -163,7 +163,7 @@ static void op_write(struct disk *disk, const struct wal_op *op)
     if (f->n_unsynced == f->cap_unsynced) {
         f->cap_unsynced = f->cap_unsynced * 2 + 8;
         void *grown = realloc(f->unsynced, f->cap_unsynced * sizeof *f->unsynced);
-        assert_non_null(grown);
+        check(grown != NULL);
         f->unsynced = grown;
     }
     f->unsynced[f->n_unsynced++] = (struct disk_write){op->offset, op->length};
@@ -249,7 +249,7 @@ static void record_list_add(struct record_list *list, const struct wal_record *r
     if (list->n == list->cap) {
         list->cap = list->cap * 2 + 64;
         void *grown = realloc(list->at, list->cap * sizeof *list->at);
-        assert_non_null(grown);
+        check(grown != NULL);
         list->at = grown;
     }
     struct record_copy *copy = &list->at[list->n++];

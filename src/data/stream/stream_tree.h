@@ -92,7 +92,8 @@ bool stream_id_decrement(struct stream_id *id);
 /* ---- Keys and values ---- */
 
 #define STREAM_ENTRIES ((struct stream_key){.part = PART_ENTRIES})
-#define STREAM_HEAD_FIELD ((struct bytes){(const uint8_t[]){PART_HEAD}, 1})
+static const uint8_t stream_head_field_byte = PART_HEAD;
+#define STREAM_HEAD_FIELD ((struct bytes){&stream_head_field_byte, 1})
 
 /* Returns whether tree keys that start with the byte `part` belong to a stream. */
 static inline bool tree_part_is_stream(uint8_t part)

@@ -42,7 +42,8 @@ enum {
     JSON_POSITION_MAX = 60 << 10, /* The longest position of an array element, in bytes. */
 };
 
-#define JSON_ROOT_KEY ((struct bytes){(const uint8_t[]){PART_JSON}, 1})
+static const uint8_t json_root_key_byte = PART_JSON;
+#define JSON_ROOT_KEY ((struct bytes){&json_root_key_byte, 1})
 
 struct json_prefix {
     uint8_t len, at[JSON_PREFIX_MAX + 1]; /* The prefix, followed by JSON_CHILD_TAG. */

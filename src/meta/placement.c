@@ -60,6 +60,7 @@ static uint32_t min_replicas_per_server(const struct placement *p)
 {
     uint32_t fewest = UINT32_MAX - 1;
 
+    check(p->n_servers == 0 || p->servers != NULL);
     for (uint32_t i = 0; i < p->n_servers; i++) {
         const struct placement_server *s = &p->servers[i];
         if (s->active && s->alive && s->n_replicas < fewest) fewest = s->n_replicas;

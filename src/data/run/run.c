@@ -21,7 +21,9 @@ static bool admit_multi_master_write(const struct command_call *call)
 {
     const struct view *view = call->view;
 
-    if ((call->command->flags & CF_WRITE) == 0 || view->multi_master == NULL) return true;
+    if ((call->command->flags & CF_WRITE) == 0) return true;
+    check(view != NULL);
+    if (view->multi_master == NULL) return true;
     return eval_require_ok(call, view->multi_master->admit_write(view->ctx, call));
 }
 

@@ -88,7 +88,7 @@ static int write_rollback_file(struct rollback_job *r)
 
 static int run_rollback_job(struct kv_job *job, struct kv_txn *txn)
 {
-    struct rollback_job *r = rollback_job_of(job);
+    struct rollback_job *r = (struct rollback_job *)(void *)job;
     const int error = write_rollback_file(r);
 
     (void)txn;

@@ -228,6 +228,7 @@ static enum mirror_result open_journal(struct setup *u)
         has_leader |= can_be_home;
         replaces |= standby_needs_snapshot(u->p, m->copy->name) && must_replace(u, m);
     }
+    check(owner != NULL);
     const struct bytes name = bytes_of_str(owner->copy->name);
     return journal_open(&u->s->journal, &u->s->target,
                         has_leader && !replaces ? name : BYTES_OF("default"), name, u->s->id);

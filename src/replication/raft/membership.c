@@ -391,6 +391,8 @@ static void rebuild_peers(struct raft *raft)
     struct raft_progress *peers = NULL;
     uint32_t n = 0;
 
+    check((c->n_voters == 0 || c->voters != NULL) && (c->n_old == 0 || c->old != NULL) &&
+          (c->n_learners == 0 || c->learners != NULL));
     if (n_max > 0) peers = mem_alloc_zeroed(raft->mem, n_max * sizeof *peers);
     for (uint16_t i = 0; i < c->n_voters; i++)
         add_peer(raft, peers, &n, c->voters[i]);

@@ -818,6 +818,7 @@ static enum shard_refusal evaluate_try(struct server *s, struct try_context *t)
     if (t->waiter == NULL && t->parsed.type != ITEM_STREAM) record_pop_usage(t);
     if (t->parsed.is_pop && !in_paxos && t->parsed.n_keys > keys_per_step(s))
         begin_search_step(s, t);
+    check(!t->is_in_steps || t->waiter != NULL);
     const enum pop_order order = check_pop_order(s, t, &nth);
     if (order == POP_DEFERRED) return fetch_refuse_request(shard, &t->request);
     if (order == POP_NOW && !(t->flags & TRY_PEEK_ONLY)) return serve_try(s, t, nth);

@@ -457,6 +457,7 @@ bool shard_delays_large_requests(const struct shard *s)
 
 static bool awaits_fetch(const struct shard *s)
 {
+    check(s->steps.request != NULL);
     return store_fetch_is_running(s->config.shared, s->steps.request->awaited_fetch);
 }
 

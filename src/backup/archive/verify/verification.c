@@ -249,14 +249,12 @@ static void check_plan_is_comparable(struct read_back *b)
 /* Creates a store for each keyspace of the plan, and one that segment_replay.h may need. */
 static void open_stores(struct read_back *b)
 {
-    const struct catalog_item *item;
     struct bytes name;
 
     for (size_t at = 0; restore_plan_next_keyspace(&b->x.plan, &at, &name) != NULL;)
         b->n_stores++;
     b->compared = mem_alloc_zeroed(b->v->mem, ++b->n_stores * sizeof *b->compared);
-    for (size_t at = 0, i = 0; (item = restore_plan_next_keyspace(&b->x.plan, &at, &name)) != NULL;
-         i++) {
+    for (size_t at = 0, i = 0; restore_plan_next_keyspace(&b->x.plan, &at, &name) != NULL; i++) {
         struct source_keyspace *k = source_digests_find(&b->source, name);
         if (k == NULL) continue;
         k->is_in_backup = true;

@@ -843,7 +843,7 @@ static void assert_no_member_was_deleted(const struct simulated_groups *g)
 
     for (uint32_t i = 0; i < m->n_shards; i++) {
         const struct raft_config *c = &g->config[m->shards[i]->group.v];
-        for (uint8_t v = 0; v < c->n_voters; v++)
+        for (uint32_t v = 0; v < c->n_voters; v++)
             assert_non_null(meta_server(m, c->voters[v]));
         for (uint32_t l = 0; l < c->n_learners && m->shards[i]->keyspace != 0; l++)
             assert_non_null(meta_server(m, c->learners[l]));

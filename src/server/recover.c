@@ -373,7 +373,7 @@ static void skip_lost_keyspace_ids(struct server *s)
         struct bytes name;
         uint32_t skip = 0;
         while (has_nonempty_replica(gs) &&
-               shard_next_closed_prefix(gs->shard, &position, &skip, &name, &closed))
+               shard_next_closed_prefix(gs->shard, &position, &skip, &name, &closed, NULL))
             if (closed.keyspace >= s->meta.cluster.next_keyspace_id)
                 s->meta.cluster.next_keyspace_id = closed.keyspace + 1;
     }

@@ -434,9 +434,11 @@ struct shard_closed_prefix {
 bool shard_find_closed_prefix(struct shard *s, struct bytes name, struct shard_closed_prefix *out);
 /* Iterates over the key prefixes that the shard refuses, and returns false at the end.
  * Start with `place` and `skip` set to 0, and do not call shard_close_prefix() during the
- * iteration. `name` is valid until the next call. */
+ * iteration. `name` is valid until the next call.
+ * Unless `is_deferred` is NULL, does not wait for the disk, like store_try_walk(). */
 bool shard_next_closed_prefix(struct shard *s, struct key_position *place, uint32_t *skip,
-                              struct bytes *name, struct shard_closed_prefix *out);
+                              struct bytes *name, struct shard_closed_prefix *out,
+                              bool *is_deferred);
 /* Logs one entry that makes the shard refuse keys with the prefix `name`, or serve them
  * again if `level` is CLOSE_NONE. */
 MUST_USE enum shard_refusal shard_close_prefix(struct shard *s, struct bytes name,

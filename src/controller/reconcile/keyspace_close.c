@@ -249,9 +249,10 @@ static bool reopen_deleted_prefixes(struct server *s, struct group_state *gs)
     struct shard_closed_prefix closed;
     struct bytes name;
     uint32_t n = 0, skip = 0;
+    bool is_deferred = false;
 
     while (n < REOPEN_BATCH_MAX &&
-           shard_next_closed_prefix(gs->shard, &place, &skip, &name, &closed)) {
+           shard_next_closed_prefix(gs->shard, &place, &skip, &name, &closed, &is_deferred)) {
         if (!is_keyspace_deleted(s, closed.keyspace) || name.len == 0) continue;
         found[n].len = (uint8_t)name.len;
         memcpy(found[n++].name, name.at, name.len);
@@ -261,7 +262,7 @@ static bool reopen_deleted_prefixes(struct server *s, struct group_state *gs)
         if (shard_close_prefix(gs->shard, name, 0, CLOSE_NONE) != SHARD_ACCEPTED) return true;
         group_state_mark_dirty(s, gs);
     }
-    return n == REOPEN_BATCH_MAX;
+    return n == REOPEN_BATCH_MAX || is_deferred;
 }
 
 /* ---- following the metadata ---- */

@@ -15,6 +15,7 @@
 #include "meta/meta.h"
 #include "shard/replica/shard_internal.h"
 #include "shard/txn/lock_move.h"
+#include "store/fetch.h"
 
 enum { CLOSED_VERSION = 1, PREFIX_HASHES_MAX = 4096 };
 
@@ -68,7 +69,7 @@ void closed_prefix_rebuild(struct shard *s)
 
     hmap_free(&s->maybe_closed);
     s->maybe_closed = hmap_new(s->config.mem);
-    while (shard_next_closed_prefix(s, &place, &skip, &name, &closed))
+    while (shard_next_closed_prefix(s, &place, &skip, &name, &closed, NULL))
         hmap_put(&s->maybe_closed, hash64(name), s);
 }
 
@@ -155,7 +156,8 @@ bool closed_prefix_refuses_request(struct shard *s, const struct shard_request *
 /* ---- closing, listing and counting ---- */
 
 bool shard_next_closed_prefix(struct shard *s, struct key_position *place, uint32_t *skip,
-                              struct bytes *name, struct shard_closed_prefix *out)
+                              struct bytes *name, struct shard_closed_prefix *out,
+                              bool *is_deferred)
 {
     struct key_walk w = system_kind_walk(SYSTEM_CLOSED_PREFIX);
     struct bytes key;
@@ -163,7 +165,9 @@ bool shard_next_closed_prefix(struct shard *s, struct key_position *place, uint3
 
     if (place->v != 0) w.at = *place;
     w.skip = *skip;
-    if (!store_walk(s->store, &w, &key, &item)) return false;
+    if (!(is_deferred != NULL ? store_try_walk(s->store, &w, &key, &item, is_deferred)
+                              : store_walk(s->store, &w, &key, &item)))
+        return false;
     *skip = w.skip;
     *place = w.at;
     *name = (struct bytes){key.at + 1, key.len - 1};

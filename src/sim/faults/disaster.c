@@ -378,7 +378,8 @@ static void check_closed_prefixes(struct machine *m)
         struct key_position position = {0};
         struct shard_closed_prefix closed;
         struct bytes name;
-        for (uint32_t skip = 0; shard_next_closed_prefix(s, &position, &skip, &name, &closed);)
+        for (uint32_t skip = 0;
+             shard_next_closed_prefix(s, &position, &skip, &name, &closed, NULL);)
             if (closed.keyspace >= server->meta.cluster.next_keyspace_id)
                 world_fail(m->world, "after sennit recover, the prefix '%.*s' stays closed",
                            (int)name.len, (const char *)name.at);

@@ -196,9 +196,9 @@ bool user_limits_apply(const struct client *c)
 
 bool user_limits_admit(struct server *s, struct client *c, const struct command *command)
 {
+    if (c->user_limits.usage == NULL) return true;
     const uint32_t rate = c->client_ctx.user->limits.commands_per_second;
 
-    if (c->user_limits.usage == NULL) return true;
     take_free_place(s, c);
     /* A connection that is about to log in must not wait for the rate of `default`. */
     if (command != NULL && (command->flags & CF_NOAUTH) != 0 &&

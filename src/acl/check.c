@@ -312,7 +312,7 @@ bool acl_check_feed(const struct acl_user *user, struct acl_databases databases,
 {
     const struct checked_command call = {c, args, n_args, 0, databases};
     const struct command *missing = c, *feed = command_by_id(COMMAND_KEYSPACE_FEED);
-    bool lacks_database = false;
+    bool is_database_missing = false;
 
     for (uint32_t i = 0; i < user->n_selectors; i++) {
         if (!permits_command(&user->selectors[i], &call)) continue;
@@ -321,9 +321,9 @@ bool acl_check_feed(const struct acl_user *user, struct acl_databases databases,
         else if (selector_covers(&user->selectors[i], databases))
             return true;
         else
-            lacks_database = true;
+            is_database_missing = true;
     }
-    *denial = lacks_database
+    *denial = is_database_missing
                   ? (struct acl_denial){ACL_DENIED_DATABASE, bytes_of_str(c->name), ACL_ONE_KEY}
                   : (struct acl_denial){ACL_DENIED_COMMAND, bytes_of_str(missing->name),
                                         missing == feed ? ACL_FEED : ACL_ONE_KEY};

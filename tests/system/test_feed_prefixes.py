@@ -300,7 +300,7 @@ def test_a_partial_copy_keeps_its_prefixes_and_is_no_standby(one, make_cluster):
     assert target.ask("SET", a, 1) == "OK"
 
 
-def test_transactions_stay_whole_while_keys_are_renamed_in(one, target):
+def test_transactions_stay_atomic_while_keys_are_renamed_in(one, target):
     s, k = one[0], create(one, shards=2)
     here, there, tmp = f"{k}:in{{a}}", f"{k}:in{{b}}", f"{k}:tmp{{a}}"
     execute(s, ("HSET", here, "n", 0), ("HSET", there, "n", 0))

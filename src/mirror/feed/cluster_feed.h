@@ -110,8 +110,8 @@ struct cluster_feed_options {
     const struct arg_list *keyspaces;
     /* If not NULL and open, a link to `target` that the feed takes over. */
     struct cluster_link *link;
-    const struct arg_list
-        *prefixes; /* The prefixes of the keys to follow. NULL or empty for all. */
+    /* The prefixes of the keys to follow. NULL or empty for all. */
+    const struct arg_list *prefixes;
 };
 
 enum cluster_feed_state {

@@ -81,6 +81,30 @@ def test_a_lost_region(make_cluster):
     assert done.returncode == 0, done.stderr
 
 
+def test_a_leader_without_a_quorum_is_not_writable_before_it_steps_down(make_cluster):
+    cluster = start(make_cluster, ["us", "us", "us"], http=True)
+    leader = cluster.wait_leader("default")
+    assert leader.ask("SET", "k", "v") == "OK"
+    for i in range(3):
+        if cluster[i] is not leader:
+            cluster[i].kill9()
+
+    screens = []
+
+    def shows_both_failures():
+        screens.append(screen(leader))
+        return "1 of 3 servers connected" in screens[-1]
+    wait_until(shows_both_failures)
+    assert re.search(r"^  default +\w+ +(\w+)", screens[-1], re.M)[1] == "no", screens[-1]
+
+
+def test_a_full_keyspace_is_not_blamed_on_its_leader(make_cluster):
+    s = start(make_cluster, ["us", "us", "us"], http=True)[0]
+    create(s, "small", "MODE raft MAXMEMORY 1mb")
+    wait_until(lambda: "OOM" in str(s.ask("SET", f"small:{os.urandom(8).hex()}", "x" * 300_000)))
+    wait_headline(s, "a keyspace has reached its MAXMEMORY: writes to small fail")
+
+
 def test_the_clock_offset_excludes_the_link_delay(make_cluster):
     cluster = start(make_cluster, ["eu", "us", "ap"], rtt_ms=100, http=True)
 

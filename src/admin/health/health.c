@@ -605,6 +605,15 @@ static void explain_broken_link(const struct meta *m, const struct broken_link *
     h->remedy.kind = REMEDY_NONE;
 }
 
+/* Returns whether enough voters remain to commit a write. Otherwise the shard is treated as having
+ * no leader, although a Raft leader needs about a second to notice this and step down. */
+static bool can_commit(const struct shard_view *view)
+{
+    if (view->is_paxos) return count_working_voters(view) >= view->n_needed;
+    return view->is_leaderless ||
+           view->voters.n - view->unreachable.n >= quorum_to_commit(&view->rules, view->voters.n);
+}
+
 /* Fills `view` and returns the shard's health, without the name and the texts. Formatting texts for
  * each of 10,000 shards would take longer than the assessment. */
 static struct health_row rate_shard_health(struct server *s, const struct gather *g,
@@ -612,8 +621,7 @@ static struct health_row rate_shard_health(struct server *s, const struct gather
                                            struct broken_link *weakest)
 {
     assess_shard_members(s, g, shard, view);
-    /* A MODE paxos shard without a working majority is treated like a shard without a leader. */
-    if (view->is_paxos && count_working_voters(view) < view->n_needed) view->leader_report = NULL;
+    if (!can_commit(view)) view->leader_report = NULL;
     view->refusal = leader_refusal_reason(view);
     struct health_row row = {.keyspace = shard->keyspace,
                              .shard = shard->group,
@@ -670,6 +678,8 @@ static void name_server_problem(const struct shard_view *view, struct server_id 
 
     if (bytes_equal(problem, BYTES_OF(REFUSAL_QUORUM_FULL)))
         snprintf(out, HEALTH_CAUSE_MAX, "too many servers have a full disk");
+    else if (refusal == SHARD_OVER_LIMIT)
+        snprintf(out, HEALTH_CAUSE_MAX, "a keyspace has reached its MAXMEMORY");
     else
         snprintf(out, HEALTH_CAUSE_MAX, "server %s %s", meta_server_name(&view->server->meta, id),
                  state);

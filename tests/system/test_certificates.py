@@ -310,7 +310,8 @@ def test_an_invalid_file_is_reported_everywhere_and_the_old_one_stays(shared, se
     error = wait_until(lambda: server.info().get("tls_reload_error"))
     assert error.startswith(f"{good.cert} is half-written")
     assert presented_serial(server) == good.serial
-    assert error in server.log_text() and error in server.http_get("/api/status").text
+    assert error in server.log_text()
+    wait_until(lambda: error in server.http_get("/api/status").text, 5)
     assert "s1 failed to reload a file" in status(server)
     assert metric(server, failures) == before + 2
     assert metric(server, 'sennit_reload_failed{file="tls"}') == 1
@@ -390,6 +391,7 @@ def test_only_health_checks_work_without_a_required_client_certificate(shared, s
     def statuses():
         return [server.http_get(path).status
                 for path in ("/livez", "/readyz", "/metrics", "/api/status", "/")]
+    wait_until(lambda: server.http_get("/readyz").status == 200)
     assert server.ask("CONFIG", "SET", "tls-auth-clients", "yes") == "OK"
     assert statuses() == [200, 200, 403, 403, 403]
     assert run("probe", "live", "--http", f"127.0.0.1:{server.http_port}").returncode == 0

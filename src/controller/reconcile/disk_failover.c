@@ -218,6 +218,9 @@ static void apply_disk_rules_to_shard(struct server *s, struct group_state *gs)
     d->has_better_replicas = disk_failover_should_not_lead(s, gs, s->identity.server) &&
                              !IS_MUTANT(s->config.mutant, failed_disk_leads);
     if (d->has_better_replicas) transfer_to_better_disk(s, gs, record);
+    /* The reads that wait for this follower go to the leader instead. */
+    if (s->route->disks.own > DISK_FULL && gs->route->replica_waits.first != NULL)
+        group_state_schedule_retry(s, gs);
 }
 
 void disk_failover_update(struct server *s)

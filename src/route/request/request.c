@@ -670,6 +670,11 @@ bool request_replica_lags(const struct server *s, const struct group_state *gs,
                                  r->replica_read.maxlag_ms * NS_PER_MS));
 }
 
+bool request_avoids_failed_disk(const struct server *s, const struct group_state *gs)
+{
+    return UNLIKELY(s->route->disks.own > DISK_FULL) && shard_leader(gs->shard).v != 0;
+}
+
 /* Serves a read from the local follower replica if the keyspace's READ option allows
  * that. Returns true if the request was finished, or now waits for the leader to confirm
  * that the replica is up to date (Raft ReadIndex). */
@@ -678,9 +683,7 @@ static bool try_follower_read(struct server *s, struct group_state *gs, struct r
     if (!r->reads_only || r->kind != FORWARD_COMMANDS || r->origin == FROM_PEER) return false;
     if (r->replica_read.needs_leader || !request_has_local_replica(s, gs)) return false;
     if (shard_applied_index(gs->shard).v == 0) return false;
-    /* Do not read locally if the disk cannot be written. A follower that cannot persist its term
-     * sends no messages, and so stops receiving entries. */
-    if (UNLIKELY(s->route->disks.own > DISK_FULL) && shard_leader(gs->shard).v != 0) return false;
+    if (request_avoids_failed_disk(s, gs)) return false;
     struct client_ctx *c = request_client_ctx(r);
     if (c != NULL && c->tracker != NULL && !IS_MUTANT(s->config.mutant, tracking_follower))
         /* A client with CLIENT TRACKING reads at the leader, because a follower could

@@ -60,6 +60,9 @@ enum shard_position_state request_check_replica_position(struct server *s,
  * still stored. A follower must forward such a read to the leader, because only the
  * leader's clock decides expiry. */
 bool request_reads_expired_key(struct server *s, struct group_state *gs, struct request *r);
+/* Returns whether a follower should send its reads to the leader. A follower whose disk cannot be
+ * written receives no entries, and one whose disk cannot be read applies none. */
+bool request_avoids_failed_disk(const struct server *s, const struct group_state *gs);
 /* Returns whether the local replica is too stale for the READ any request `r`. */
 bool request_replica_lags(const struct server *s, const struct group_state *gs,
                           const struct request *r);

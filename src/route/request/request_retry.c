@@ -18,7 +18,9 @@ static void check_read_index_request(struct server *s, struct group_state *gs, s
         return;
     }
     switch (shard_check_read_index(gs->shard, r->replica_wait.read_index_round)) {
-    case CONDITION_PENDING: return;
+    case CONDITION_PENDING:
+        if (request_avoids_failed_disk(s, gs)) request_wait_again(s, r);
+        return;
     case CONDITION_MET:
         if (UNLIKELY(s->replica_budget.delays_requests)) return;
         switch (request_check_replica_position(s, gs, r)) {

@@ -4,8 +4,8 @@
 
 #include "base/hash.h"
 #include "data/collection/collection.h"
-#include "data/multi/crdt_collection.h"
 #include "data/type.h"
+#include "store/crdt_collections.h"
 #include "store/quarantine.h"
 
 enum {
@@ -104,15 +104,24 @@ bool store_has_keys_on_disk(const struct store *s)
     return !s->node_memory.has_all_keys;
 }
 
-uint64_t store_fetch_key(struct store *s, struct bytes key)
+static uint64_t fetch_at_position(struct store *s, uint64_t position, struct bytes key)
 {
-    const uint64_t position = key_position_of(key).v;
     uint8_t suffix[KEY_SUFFIX_MAX];
     bool is_in_memory;
 
     (void)store_find_newest_node(s, position, key, &is_in_memory);
     if (is_in_memory) return 0;
     return store_fetch_record(s, &(struct data_key){position, engine_key_suffix(key, suffix)});
+}
+
+uint64_t store_fetch_key(struct store *s, struct bytes key)
+{
+    return fetch_at_position(s, key_position_of(key).v, key);
+}
+
+uint64_t store_fetch_system_item(struct store *s, struct bytes key)
+{
+    return fetch_at_position(s, system_item_position(key).v, key);
 }
 
 /* ---- effects ---- */
@@ -130,34 +139,61 @@ static struct bytes find_page(void *ctx, uint64_t number)
     return store_get_page(search->s, search->id, number);
 }
 
+static void search_plain_element(struct element_search search, const struct item *item)
+{
+    const struct tree_pages pages = {.find = find_page, .ctx = &search};
+    const struct feed_edits *edits = data_type_of(search.e->type)->feed.edits;
+    struct collection c;
+
+    collection_open(&c, item->value, &pages, mem_temporary(search.s->config.mem));
+    search.id = c.id;
+    collection_read_element_pages(&c, edits != NULL ? edits->tree_key(search.e) : search.e->field,
+                                  search.e->value);
+    collection_close(&c);
+}
+
+/* A removal does not name its type, so this searches every type that the key has. */
+static void search_crdt_element(struct element_search search, const struct item *item)
+{
+    struct store_crdt_collection sb;
+
+    store_crdt_collection_open_item(&sb, search.s, item);
+    for (enum item_type type = ITEM_HASH; type != ITEM_NONE; type = crdt_next_type(type)) {
+        if (!crdt_collection_is_type_open(&sb.crdt, type)) continue;
+        (void)crdt_collection_cell_rank(&sb.crdt, (struct cell_name){type, search.e->field});
+        collection_read_element_pages(&crdt_collection_tree(&sb.crdt, type)->c, search.e->field,
+                                      search.e->value);
+    }
+    crdt_collection_close(&sb.crdt);
+}
+
 static void search_element(const void *arg)
 {
-    struct element_search search = *(const struct element_search *)arg;
-    const struct tree_pages pages = {.find = find_page, .ctx = &search};
-    struct collection c;
-    struct tree_element element;
+    const struct element_search *search = arg;
     struct item item;
 
-    if (!store_find(search.s, search.e->key, &item) || !item_is_tree_type(item.type) ||
-        meta_is_crdt_collection(item.meta))
-        return;
-    collection_open(&c, item.value, &pages, mem_temporary(search.s->config.mem));
-    search.id = c.id;
-    const struct feed_edits *edits = data_type_of(search.e->type)->feed.edits;
-    (void)tree_find(&c.tree, edits != NULL ? edits->tree_key(search.e) : search.e->field, &element);
-    collection_close(&c);
+    if (!store_find(search->s, search->e->key, &item)) return;
+    if (meta_is_crdt_collection(item.meta))
+        search_crdt_element(*search, &item);
+    else if (item_is_tree_type(item.type))
+        search_plain_element(*search, &item);
+}
+
+void store_read_element_pages(struct store *s, const struct effect *e)
+{
+    if (s->deferral.is_allowed && store_has_keys_on_disk(s))
+        search_element(&(struct element_search){s, e, {0}});
 }
 
 uint64_t store_fetch_effect(struct store *s, const struct effect *e, bool merges)
 {
     if (e->kind == EFFECT_FREE_PAGES)
         return store_defers_page_sweep(s, e->key) ? store_awaited_fetch(s) : 0;
-    if ((e->flags & EFFECT_SYSTEM) != 0 || e->type >= ITEM_PAGE || e->kind == EFFECT_FLUSH ||
-        e->kind == EFFECT_RENAME)
-        return 0;
+    if ((e->flags & EFFECT_SYSTEM) != 0) return merges ? store_fetch_system_item(s, e->key) : 0;
+    if (e->type >= ITEM_PAGE || e->kind == EFFECT_FLUSH) return 0;
     if (!merges && !effect_reads_data(e) && !ttl_count_is_active(s)) return 0;
     const uint64_t tag = store_fetch_key(s, e->key), failures = s->n_read_failures;
-    if (tag != 0 || merges || e->field.len == 0) return tag;
+    if (tag != 0 || e->field.len == 0) return tag;
 
     const struct kv_deferral outer = store_begin_deferral(s, true);
     (void)store_try_read(s, search_element, &(struct element_search){s, e, {0}});

@@ -48,9 +48,13 @@ bool store_has_keys_on_disk(const struct store *s);
 /* Starts a background read of the record of `key`, and returns the read's tag (id). Returns 0 if a
  * lookup would not wait for the disk, or if too many reads are running. */
 uint64_t store_fetch_key(struct store *s, struct bytes key);
+/* Like store_fetch_key(), for a system item. */
+uint64_t store_fetch_system_item(struct store *s, struct bytes key);
 /* Like store_fetch_key(), for the next record that applying `e` needs. `merges` means that
  * even an effect which replaces the key reads the old version, as in MODE multi. */
 uint64_t store_fetch_effect(struct store *s, const struct effect *e, bool merges);
+/* Reads the pages that applying the element effect `e` needs, if a read could be deferred now. */
+void store_read_element_pages(struct store *s, const struct effect *e);
 /* Returns whether recent lookups have read from the storage engine. Each call decrements a counter
  * that such a read sets, so the result eventually becomes false. Check this before
  * store_fetch_effect(), which is too slow to call when all data is in memory. */
@@ -66,6 +70,10 @@ struct kv_fetcher store_fetcher(const struct store *s);
 bool store_has_deferred_read(const struct store *s);
 /* Returns the tag of the fetch for the last deferred read, or 0 if that fetch is not running. */
 uint64_t store_awaited_fetch(const struct store *s);
+/* Like store_walk(), but the caller's deferral applies to system items too, and a deferred read
+ * ends the walk. */
+bool store_walk_deferrable(struct store *s, struct key_walk *walk, struct bytes *key,
+                           struct item *out);
 /* Like store_walk() and store_find_deleted_tree(), for background work. After a deferred
  * read, these functions set *is_deferred and return false, even for system items. */
 bool store_try_walk(struct store *s, struct key_walk *walk, struct bytes *key, struct item *out,

@@ -308,6 +308,12 @@ bool store_walk(struct store *s, struct key_walk *walk, struct bytes *key, struc
     return found;
 }
 
+bool store_walk_deferrable(struct store *s, struct key_walk *walk, struct bytes *key,
+                           struct item *out)
+{
+    return find_next_item(s, walk, key, out) && !store_has_deferred_read(s);
+}
+
 bool store_try_walk(struct store *s, struct key_walk *walk, struct bytes *key, struct item *out,
                     bool *is_deferred)
 {

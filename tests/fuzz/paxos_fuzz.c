@@ -63,8 +63,24 @@ static bool is_busy(void *ctx)
     return false;
 }
 
-static const struct paxos_log member_log = {log_stamp, log_write,      log_state, put_known,
-                                            put_state, versions_match, is_busy};
+static uint64_t start_loading(void *ctx, enum paxos_data data, uint32_t slot, struct bytes body)
+{
+    const struct member *m = ctx;
+
+    return (data + slot + body.len) % 4 == 3 ? m->last_index + 1 : 0;
+}
+
+/* A load ends with the next log entry. */
+static bool is_loading(void *ctx, uint64_t id)
+{
+    const struct member *m = ctx;
+
+    return m->last_index < id;
+}
+
+static const struct paxos_log member_log = {log_stamp, log_write,     log_state,
+                                            put_known, put_state,     versions_match,
+                                            is_busy,   start_loading, is_loading};
 
 static void read_and_write_slot(struct member *m, uint32_t slot, struct instant now)
 {

@@ -364,6 +364,25 @@ static struct bytes make_score_key(struct tree_key_buffer *buffer, const uint8_t
     return (struct bytes){key, len};
 }
 
+void collection_read_element_pages(const struct collection *c, struct bytes field,
+                                   struct bytes value)
+{
+    struct tree_key_buffer key;
+    uint8_t old[SCORE_BYTES];
+
+    if (tree_is_single_page(&c->tree)) return;
+    if (!c->has_name_index || field.len < PART_NAME_OFFSET || field.at[0] != PART_FIELDS) {
+        (void)tree_rank(&c->tree, field);
+        return;
+    }
+    key.large = buf_new(c->tree.root_copy.mem);
+    if (find_encoded_score(c, field, old))
+        (void)tree_rank(&c->tree, make_score_key(&key, old, tree_key_member(field)));
+    if (value.len == SCORE_BYTES)
+        (void)tree_rank(&c->tree, make_score_key(&key, value.at, tree_key_member(field)));
+    buf_free(&key.large);
+}
+
 /* Builds a sorted set's index by name (FIELDS) when the set outgrows a single page. From
  * then on, members are found by hash instead of by linear search. */
 static void build_name_index(struct collection *c)

@@ -97,6 +97,10 @@ void collection_apply_scored(struct collection *c, const struct effect *e);
 /* Finds the score of a sorted set member. `field` is the member's name as encoded by
  * tree_key_append_field(). Returns false if there is no such member. */
 bool collection_find_score(const struct collection *c, struct bytes field, double *score);
+/* Reads the pages that a PUT or REMOVE of the tree key `field` with `value` would change, apart
+ * from their neighbours. Accepts any arguments. */
+void collection_read_element_pages(const struct collection *c, struct bytes field,
+                                   struct bytes value);
 /* Appends the part of the collection's record that precedes the root page, c->tree.root. */
 void collection_encode_header(const struct collection *c, struct buf *out);
 /* Frees the memory of an open collection. */

@@ -159,6 +159,7 @@ static bool on_accept(struct paxos *p, const struct paxos_message *m, struct pax
         if (!paxos_try_postpone(p, m)) send_behind(p, m, s.ballot);
         return true;
     }
+    if (paxos_try_await_disk(p, m, PAXOS_DATA_OF_WRITE)) return true;
     return reply_to_log_result(p, m, state, s.ballot,
                                p->config.log->log_write(p->config.ctx, &s, m->body, m->block));
 }
@@ -193,8 +194,9 @@ static void on_read(struct paxos *p, const struct paxos_message *m, const struct
 
     const bool same_round = state->latest.accepted.round == m->promised ||
                             IS_MUTANT(p->config.mutant, paxos_same_round);
-    reply.agrees = m->epoch >= p->epoch && same_round && paxos_may_confirm_read(p, state) &&
-                   p->config.log->versions_match(p->config.ctx, m->slot, m->body);
+    const bool may_agree = m->epoch >= p->epoch && same_round && paxos_may_confirm_read(p, state);
+    if (may_agree && paxos_try_await_disk(p, m, PAXOS_DATA_OF_READ)) return;
+    reply.agrees = may_agree && p->config.log->versions_match(p->config.ctx, m->slot, m->body);
     if (reply.agrees) {
         reply_when_durable(p, m, state->index, &reply);
         return;

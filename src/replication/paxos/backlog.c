@@ -18,60 +18,77 @@
  * because they are expensive to send again. */
 enum { REQUEST_BYTES_MAX = 4 << 20, STATE_BYTES_MAX = 16 << 20 };
 
-struct paxos_postponed {
-    struct paxos_postponed *next;
-    struct server_id from;
-    struct paxos_message message;
-    uint8_t body[];
-};
-
 static size_t postponed_size(const struct paxos_message *m)
 {
     return sizeof(struct paxos_postponed) + m->body.len;
 }
 
-bool paxos_try_postpone(struct paxos *p, const struct paxos_message *m)
+struct paxos_postponed *paxos_postponed_new(struct paxos *p, const struct paxos_message *m)
 {
-    const bool is_state = m->kind == PAXOS_MSG_FILL || m->kind == PAXOS_MSG_FETCHED;
-    struct paxos_backlog *backlog = is_state ? &p->state_backlog : &p->request_backlog;
-
-    if (m->was_postponed || (!paxos_has_backlog(p) && !p->config.log->is_busy(p->config.ctx)))
-        return false;
-    if (!is_state && backlog->bytes > REQUEST_BYTES_MAX) return true;
     struct paxos_postponed *q = mem_alloc(p->mem, postponed_size(m));
+
     *q = (struct paxos_postponed){.from = p->members[m->from].id, .message = *m};
     if (m->body.len > 0) memcpy(q->body, m->body.at, m->body.len);
     q->message.body.at = q->body;
     q->message.block = NULL;
-    q->message.was_postponed = true;
-    *(backlog->first == NULL ? &backlog->first : &backlog->last->next) = q;
-    backlog->last = q;
-    backlog->bytes += postponed_size(m);
-    return true;
+    return q;
 }
 
-static void remove_first_postponed(struct paxos *p, struct paxos_backlog *backlog)
+static void free_postponed(struct paxos *p, struct paxos_postponed *q)
+{
+    mem_free(p->mem, q, postponed_size(&q->message));
+}
+
+void paxos_postponed_dispatch(struct paxos *p, struct paxos_postponed *q)
+{
+    /* The member list may have changed since the message arrived. */
+    q->message.from = paxos_member_index(p, q->from);
+    if (q->message.from < p->n_members) (void)paxos_dispatch(p, &q->message);
+    free_postponed(p, q);
+}
+
+void paxos_backlog_append(struct paxos_backlog *backlog, struct paxos_postponed *q)
+{
+    q->next = NULL;
+    *(backlog->first == NULL ? &backlog->first : &backlog->last->next) = q;
+    backlog->last = q;
+    backlog->bytes += postponed_size(&q->message);
+}
+
+static struct paxos_postponed *remove_first(struct paxos_backlog *backlog)
 {
     struct paxos_postponed *q = backlog->first;
-    const size_t size = postponed_size(&q->message);
 
     backlog->first = q->next;
-    backlog->bytes -= size;
-    mem_free(p->mem, q, size);
+    backlog->bytes -= postponed_size(&q->message);
+    return q;
+}
+
+static struct paxos_backlog *next_backlog(struct paxos *p)
+{
+    return p->state_backlog.first != NULL ? &p->state_backlog : &p->request_backlog;
+}
+
+bool paxos_try_postpone(struct paxos *p, const struct paxos_message *m)
+{
+    const bool is_state = m->kind == PAXOS_MSG_FILL || m->kind == PAXOS_MSG_FETCHED;
+    const bool wants_state = m->kind == PAXOS_MSG_FETCH || m->kind == PAXOS_MSG_BEHIND;
+    struct paxos_backlog *backlog = is_state ? &p->state_backlog : &p->request_backlog;
+
+    if (m->was_postponed || (!paxos_has_backlog(p) && !p->config.log->is_busy(p->config.ctx)))
+        return paxos_try_await_disk(p, m, wants_state ? PAXOS_DATA_STATE : PAXOS_DATA_KEYS);
+    if (!is_state && backlog->bytes > REQUEST_BYTES_MAX) return true;
+    struct paxos_postponed *q = paxos_postponed_new(p, m);
+    q->message.was_postponed = true;
+    paxos_backlog_append(backlog, q);
+    return true;
 }
 
 void paxos_backlog_resume(struct paxos *p)
 {
     while (paxos_has_backlog(p) &&
-           (p->state_backlog.bytes > STATE_BYTES_MAX || !p->config.log->is_busy(p->config.ctx))) {
-        struct paxos_backlog *backlog = p->state_backlog.first != NULL ? &p->state_backlog
-                                                                       : &p->request_backlog;
-        struct paxos_message *m = &backlog->first->message;
-        /* The member list may have changed since the message arrived. */
-        m->from = paxos_member_index(p, backlog->first->from);
-        if (m->from < p->n_members) (void)paxos_dispatch(p, m);
-        remove_first_postponed(p, backlog);
-    }
+           (p->state_backlog.bytes > STATE_BYTES_MAX || !p->config.log->is_busy(p->config.ctx)))
+        paxos_postponed_dispatch(p, remove_first(next_backlog(p)));
 }
 
 bool paxos_has_backlog(const struct paxos *p)
@@ -82,6 +99,8 @@ bool paxos_has_backlog(const struct paxos *p)
 void paxos_backlog_free(struct paxos *p)
 {
     while (paxos_has_backlog(p))
-        remove_first_postponed(p, p->state_backlog.first != NULL ? &p->state_backlog
-                                                                 : &p->request_backlog);
+        free_postponed(p, remove_first(next_backlog(p)));
+    while (p->disk_queue.first != NULL)
+        free_postponed(p, remove_first(&p->disk_queue));
+    hmap_free(&p->loading_slots);
 }

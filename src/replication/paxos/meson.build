@@ -2,6 +2,7 @@
 core_sources += files(
     'acceptor.c',
     'backlog.c',
+    'disk_wait.c',
     'history.c',
     'in_doubt.c',
     'message.c',

@@ -277,6 +277,7 @@ bool paxos_dispatch(struct paxos *p, const struct paxos_message *m)
     if (m->kind == PAXOS_MSG_CHANGES) return paxos_on_changes(p, m);
     if (m->kind == PAXOS_MSG_LIST_HISTORY) return paxos_on_list_history(p, m);
     if (m->kind == PAXOS_MSG_HISTORY) return paxos_on_history(p, m);
+    if (UNLIKELY(p->disk_queue.first != NULL) && paxos_try_await_slot(p, m)) return true;
     return is_reply(m->kind) ? paxos_handle_reply(p, m) : paxos_handle_request(p, m);
 }
 

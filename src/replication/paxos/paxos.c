@@ -58,6 +58,7 @@ struct paxos *paxos_new(const struct paxos_config *config)
      * before this server restarted matches no new read. */
     p->last_ticket = prng_next(&p->prng) >> 8;
     p->slots = hmap_new(p->mem);
+    p->loading_slots = hmap_new(p->mem);
     p->tickets = hmap_new(p->mem);
     p->timers = heap_new(p->mem);
     p->scratch = buf_new(p->mem);
@@ -472,6 +473,7 @@ void paxos_end_iteration(struct paxos *p, struct instant now, struct paxos_out *
     *out = (struct paxos_out){0};
     p->now = now;
     paxos_run_timers(p);
+    paxos_disk_queue_resume(p);
     paxos_backlog_resume(p);
     schedule_wakeup(out, paxos_in_doubt_on_iteration(p));
     schedule_wakeup(out, paxos_surveys_on_iteration(p));

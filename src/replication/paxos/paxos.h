@@ -91,6 +91,14 @@ enum paxos_log_result {
     PAXOS_LOG_MALFORMED,
 };
 
+/* The data that a callback of struct paxos_log reads. */
+enum paxos_data {
+    PAXOS_DATA_OF_WRITE, /* log_write() reads the keys and elements that the payload changes. */
+    PAXOS_DATA_OF_READ,  /* versions_match() reads the listed keys. */
+    PAXOS_DATA_KEYS,     /* encode_versions() and log_state() read all keys of a hash slot. */
+    PAXOS_DATA_STATE,    /* encode_state() also reads the values that are not `known`. */
+};
+
 struct paxos_log {
     /* Logs a promise. On success, this and the next two callbacks must call
      * paxos_on_logged() before they return. */
@@ -116,6 +124,10 @@ struct paxos_log {
     /* Returns true if log_state(), encode_versions() and encode_state() have used up their budget
      * for this event loop iteration. The core then postpones the messages that need them. */
     bool (*is_busy)(void *ctx);
+    /* Starts to read `data` from disk. `body` is the payload, `key_versions` or `known`. Returns an
+     * id for is_loading(), or 0 if the data is in memory. */
+    uint64_t (*start_loading)(void *ctx, enum paxos_data data, uint32_t slot, struct bytes body);
+    bool (*is_loading)(void *ctx, uint64_t id);
 };
 
 /* ---- the core ---- */
@@ -338,6 +350,8 @@ bool paxos_is_connected_to_quorum(const struct paxos *p);
 struct instant paxos_last_risk_of_miss(const struct paxos *p, struct instant now);
 /* Returns true if received messages are waiting for a later event loop iteration. */
 bool paxos_has_backlog(const struct paxos *p);
+/* Returns true if received messages are waiting for paxos_log.start_loading(). */
+bool paxos_awaits_disk(const struct paxos *p);
 /* Returns true if this server has logged a promise or a write for the hash slot. */
 bool paxos_slot_has_state(const struct paxos *p, uint32_t slot);
 /* Returns true if this server currently owns the hash slot, meaning that it can write to

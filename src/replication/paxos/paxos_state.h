@@ -231,6 +231,16 @@ struct paxos_message {
     struct bytes body;
     struct block *block; /* The reference-counted buffer that contains `body`, or NULL. */
     bool was_postponed;  /* The message has already waited in the backlog. */
+    uint8_t n_loads;     /* How often the message has waited for the disk. */
+};
+
+/* A received message that waits for a later event loop iteration. */
+struct paxos_postponed {
+    struct paxos_postponed *next;
+    struct server_id from;
+    uint64_t load_id; /* The result of paxos_log.start_loading(), or 0. */
+    struct paxos_message message;
+    uint8_t body[];
 };
 
 /* An acceptor's reply that is held back until the log is durable up to index `after`, so
@@ -329,6 +339,9 @@ struct paxos {
         struct paxos_postponed *first, *last;
         size_t bytes;
     } state_backlog, request_backlog;
+    /* Received messages that wait for the disk, and the set of their hash slots (disk_wait.c). */
+    struct paxos_backlog disk_queue;
+    struct hmap loading_slots;
 
     struct hmap tickets;
     uint64_t last_ticket;
@@ -420,13 +433,27 @@ void paxos_clear_messages(struct paxos *p);
 bool paxos_dispatch(struct paxos *p, const struct paxos_message *m);
 
 /* ---- backlog.c ---- */
+/* Returns a copy of a received message. */
+struct paxos_postponed *paxos_postponed_new(struct paxos *p, const struct paxos_message *m);
+void paxos_backlog_append(struct paxos_backlog *backlog, struct paxos_postponed *q);
+/* Dispatches and frees a message that is in no queue. */
+void paxos_postponed_dispatch(struct paxos *p, struct paxos_postponed *q);
 /* Call this before handling a message that needs work on a whole hash slot. Returns true if the
- * message was copied to the backlog instead, and will be dispatched later. */
+ * message waits in the backlog or for the disk instead, and will be dispatched later. */
 bool paxos_try_postpone(struct paxos *p, const struct paxos_message *m);
 /* Handles messages from the backlog until this iteration's budget is spent. */
 void paxos_backlog_resume(struct paxos *p);
-/* Discards the messages in the backlog. */
+/* Discards the messages in the backlog, and those that wait for the disk. */
 void paxos_backlog_free(struct paxos *p);
+
+/* ---- disk_wait.c ---- */
+/* Call this before a callback reads `data` for the message. Returns true if the message waits for
+ * the disk instead, and will be dispatched later. */
+bool paxos_try_await_disk(struct paxos *p, const struct paxos_message *m, enum paxos_data data);
+/* Works like paxos_try_await_disk(), but waits only for earlier messages of the hash slot. */
+bool paxos_try_await_slot(struct paxos *p, const struct paxos_message *m);
+/* Dispatches the messages whose data has been loaded. */
+void paxos_disk_queue_resume(struct paxos *p);
 
 /* ---- acceptor.c ---- */
 /* Handles a PREPARE, FETCH, ACCEPT, FILL, READ or TURN_REQUEST message. Returns false if the

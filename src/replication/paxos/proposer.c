@@ -333,6 +333,10 @@ static void on_promise(struct paxos *p, const struct paxos_message *m,
     if (proposer->phase != PROPOSER_PREPARING || proposer->round == 0 ||
         m->round != proposer->round)
         return;
+    /* A FETCH of the sender's newer state will list the local keys. */
+    if (ballot_compare(m->ballot, proposer->slot->latest.accepted) > 0 &&
+        paxos_try_await_disk(p, m, PAXOS_DATA_KEYS))
+        return;
     paxos_record_rivals(p, proposer, m);
     if (proposer->excluded & member_bit(m->from)) {
         try_complete_phase1(p, proposer);

@@ -501,7 +501,7 @@ void acceptor_on_iteration(struct shard *s, struct shard_out *out)
     out->progressed |= a->catch_up.done.ns != caught_up_to.ns;
     shard_out_wake_by(out, acceptor_resync_on_iteration(s));
     acceptor_sweep_on_iteration(s);
-    a->is_refusing = !a->had_space && paxos_has_backlog(a->core);
+    a->is_refusing = !a->had_space && (paxos_has_backlog(a->core) || paxos_awaits_disk(a->core));
     paxos_end_iteration(a->core, s->now, &p);
     a->is_refusing = false;
     a->work = 0;

@@ -12,6 +12,7 @@
 #include "crdt/array_insert.h"
 #include "data/type.h"
 #include "shard/paxos/acceptor.h"
+#include "shard/replica/fetch.h"
 #include "shard/replica/relog.h"
 #include "shard/replica/repair.h"
 #include "shard/reshard/batch.h"
@@ -346,7 +347,7 @@ static bool slot_walk_next_before(struct slot_walk *w, struct key_position end)
     *k = (struct slot_item){.is_system = key_position_is_system(w->keys.at)};
     w->keys.end = end;
     w->keys.steps = WALK_UNLIMITED;
-    const bool found = store_walk(w->s->store, &w->keys, &k->key, &k->item);
+    const bool found = store_walk_deferrable(w->s->store, &w->keys, &k->key, &k->item);
     w->s->acceptor->work += (uint32_t)(WALK_UNLIMITED - w->keys.steps) + found;
     k->meta = k->item.meta;
     k->place = w->keys.at;
@@ -688,6 +689,65 @@ static bool do_lookups_match(void *ctx, uint32_t slot, struct bytes lookups)
     return !store_clear_failures_since(s->store, failures) && bytes_equal(buf_bytes(own), lookups);
 }
 
+/* ---- waiting for the disk ---- */
+
+static uint64_t fetch_lookups(struct shard *s, struct bytes lookups)
+{
+    struct cursor in = cursor_of(lookups);
+    struct ballot change;
+    struct bytes key;
+    uint64_t last_tag = 0;
+    uint8_t found;
+
+    while (get_blob(&in, &key) && get_u8(&in, &found) && ballot_get(&in, &change)) {
+        const uint64_t tag = store_fetch_key(s->store, key);
+        if (tag != 0) last_tag = tag;
+    }
+    return last_tag;
+}
+
+/* Rehearses the reads of a transfer, until one of them starts a fetch. */
+static uint64_t fetch_slot(struct shard *s, uint32_t slot, const struct bytes *known)
+{
+    struct mem *mem = mem_temporary(s->config.mem);
+    const uint64_t failures = store_read_failure_count(s->store);
+    const struct kv_deferral outer = store_begin_deferral(s->store, true);
+    struct buf encoded = buf_new(mem);
+    struct slot_list list = {0};
+
+    if (known == NULL)
+        encode_slot_inventory(s, slot, &encoded);
+    else if (decode_item_list(mem, *known, slot, &list))
+        (void)store_try_read(s->store, encode_slot_items,
+                             &(struct slot_copy){s, slot, &list, &encoded});
+    buf_free(&encoded);
+    mem_free(mem, list.at, list.cap * sizeof *list.at);
+    (void)store_clear_failures_since(s->store, failures);
+    return store_end_deferral(s->store, outer) ? store_awaited_fetch(s->store) : 0;
+}
+
+static uint64_t start_fetches(void *ctx, enum paxos_data data, uint32_t slot, struct bytes body)
+{
+    struct shard *s = ctx;
+
+    if (LIKELY(!store_has_keys_on_disk(s->store))) return 0;
+    switch (data) {
+    case PAXOS_DATA_OF_WRITE:
+        return is_valid_remote_entry(body, slot) ? fetch_remote_entry(s, body) : 0;
+    case PAXOS_DATA_OF_READ: return fetch_lookups(s, body);
+    case PAXOS_DATA_KEYS: return fetch_slot(s, slot, NULL);
+    case PAXOS_DATA_STATE: break;
+    }
+    return fetch_slot(s, slot, &body);
+}
+
+static bool is_fetch_running(void *ctx, uint64_t tag)
+{
+    const struct shard *s = ctx;
+
+    return store_fetch_is_running(s->config.shared, tag);
+}
+
 const struct paxos_log acceptor_log_callbacks = {
     .log_promise = log_promise,
     .log_write = log_remote_write,
@@ -696,4 +756,6 @@ const struct paxos_log acceptor_log_callbacks = {
     .encode_state = encode_slot_state,
     .versions_match = do_lookups_match,
     .is_busy = is_over_work_budget,
+    .start_loading = start_fetches,
+    .is_loading = is_fetch_running,
 };

@@ -361,6 +361,7 @@ static void view_emit(void *ctx, const struct effect *e)
     stop_if_corrupt(s);
     /* A MODE multi write in a shared entry cannot be undone, so it must not fail from here on. */
     if (mode_has(s, CAPABILITY_MERGES_WRITES) && s->next_entry.is_shared) {
+        if (e->field.len > 0) store_read_element_pages(s->store, e);
         (void)store_begin_deferral(s->store, false);
         coroutine_unlimit_caller(s->config.mem);
     }

@@ -15,33 +15,51 @@ enum {
 
 /* ---- requests ---- */
 
-static void fetch_key(struct shard *s, struct bytes key, uint64_t *last, uint32_t *n)
-{
-    const uint64_t tag = key.len <= KEY_MAX ? store_fetch_key(s->store, key) : 0;
+struct fetch_round {
+    uint64_t last_tag;
+    uint32_t n_fetches, n_keys;
+};
 
+static bool is_round_full(const struct fetch_round *round)
+{
+    return round->n_fetches >= ROUND_RECORDS_MAX || round->n_keys >= ROUND_KEYS_MAX;
+}
+
+static void add_fetch(struct fetch_round *round, uint64_t tag)
+{
     if (tag == 0) return;
-    *last = tag;
-    ++*n;
+    round->last_tag = tag;
+    round->n_fetches++;
+}
+
+static void fetch_key(struct shard *s, struct fetch_round *round, struct bytes key)
+{
+    round->n_keys++;
+    if (key.len <= KEY_MAX) add_fetch(round, store_fetch_key(s->store, key));
 }
 
 uint64_t shard_fetch_keys(struct shard *s, const struct shard_request *q)
 {
-    uint64_t last = 0;
-    uint32_t n = 0, n_keys = 0;
+    struct fetch_round round = {0};
+    struct bytes key = BYTES_OF("");
 
-    for (uint32_t i = 0; i < q->n_watches && n < ROUND_RECORDS_MAX && n_keys++ < ROUND_KEYS_MAX;
-         i++)
-        fetch_key(s, q->watches[i].key, &last, &n);
-    for (uint32_t i = 0; i < q->n_commands && n_keys < ROUND_KEYS_MAX; i++)
+    for (uint32_t i = 0; i < q->n_watches && !is_round_full(&round); i++)
+        fetch_key(s, &round, q->watches[i].key);
+    for (uint32_t i = 0; i < q->n_commands; i++)
         for (uint32_t at = 0;
-             n < ROUND_RECORDS_MAX &&
-             (at = command_next_key(q->commands[i], at, q->args[i], q->n_args[i])) != 0 &&
-             n_keys++ < ROUND_KEYS_MAX;)
-            fetch_key(s, q->args[i][at], &last, &n);
+             !is_round_full(&round) &&
+             (at = command_next_key(q->commands[i], at, q->args[i], q->n_args[i])) != 0;) {
+            key = q->args[i][at];
+            fetch_key(s, &round, key);
+            if (UNLIKELY((q->commands[i]->flags & CF_LOCK) != 0))
+                add_fetch(&round, lock_fetch_item(s, key));
+        }
+    if (UNLIKELY(q->request_id.len > 0))
+        add_fetch(&round, dedup_fetch_id(s, q->request_id, key_slot(key)));
     /* The limit keeps a request from being delayed by its own lookups. */
     const uint64_t work_max = replica_budget_step_work(s->config.budget) / 2;
-    steps_charge_request(s->config.budget, q, min_u64((uint64_t)n_keys * WORK_KEY, work_max));
-    return last;
+    steps_charge_request(s->config.budget, q, min_u64((uint64_t)round.n_keys * WORK_KEY, work_max));
+    return round.last_tag;
 }
 
 static bool make_request_wait(const struct shard_request *q, uint64_t tag)
@@ -113,7 +131,9 @@ struct log_index fetch_apply_limit(struct shard *s, struct log_index commit)
         shard_has_partial_entry(s) || shard_is_halted(s) || s->snapshot.install.active)
         return commit;
     if (fetch_delays_entries(s)) return s->applied;
-    if (s->apply.fetch_tag == 0 && !store_recently_read_engine(s->store)) return commit;
+    if (s->apply.fetch_tag == 0 && !store_has_keys_on_disk(s->store) &&
+        !store_recently_read_engine(s->store))
+        return commit;
     for (struct log_index i = {s->applied.v + 1};
          left > 0 && i.v <= commit.v && raft_entry_at(s->raft, i, &e); i.v++) {
         const uint64_t entry_tag = e.kind == RAFT_COMMAND && i.v > s->uncommitted.last_index.v
@@ -127,10 +147,15 @@ struct log_index fetch_apply_limit(struct shard *s, struct log_index commit)
     return limit;
 }
 
-bool fetch_delays_remote_entry(struct shard *s, struct bytes payload)
+uint64_t fetch_remote_entry(struct shard *s, struct bytes payload)
 {
     uint32_t left = ROUND_RECORDS_MAX;
 
     store_release_records(s->store);
-    return store_has_keys_on_disk(s->store) && wait_for_fetch(s, fetch_entry(s, payload, &left));
+    return store_has_keys_on_disk(s->store) ? fetch_entry(s, payload, &left) : 0;
+}
+
+bool fetch_delays_remote_entry(struct shard *s, struct bytes payload)
+{
+    return wait_for_fetch(s, fetch_remote_entry(s, payload));
 }

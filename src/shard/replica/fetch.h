@@ -22,6 +22,8 @@ bool fetch_delays_request(struct shard *s, const struct shard_request *q);
 /* Returns the highest index, at most `commit`, that can be applied without waiting for the disk.
  * Starts background reads for the later entries. */
 struct log_index fetch_apply_limit(struct shard *s, struct log_index commit);
+/* Like shard_fetch_keys(), for an entry of another MODE multi or paxos replica. */
+uint64_t fetch_remote_entry(struct shard *s, struct bytes payload);
 /* Returns whether another MODE multi replica's entry must wait for a disk read. */
 bool fetch_delays_remote_entry(struct shard *s, struct bytes payload);
 /* Returns whether applying entries is waiting for a disk read. The shard is woken when that read

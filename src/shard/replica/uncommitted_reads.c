@@ -14,6 +14,7 @@
 #include "base/mutation.h"
 #include "shard/evict/access.h"
 #include "shard/replica/shard_internal.h"
+#include "store/fetch.h"
 
 /* Maximum number of uncommitted entries that a follower makes visible to reads, both in
  * total and per call of shard_set_read_visibility(). */
@@ -77,8 +78,9 @@ static bool stage_uncommitted_entry(struct shard *s, const struct raft_entry *en
     if (apply_is_large_entry(s, entry)) return false;
     const uint64_t before = store_staged_count(s->store);
     while ((result = effect_decode(&in, &e)) == EFFECT_OK && !waits_for_commit(&e)) {
-        /* Much work is done in steps, after the commit. */
-        if (apply_is_long_effect(s, &e) ||
+        /* Disk reads and much work can be spread over iterations only after the commit. */
+        if ((store_has_keys_on_disk(s->store) && store_fetch_effect(s->store, &e, false) != 0) ||
+            apply_is_long_effect(s, &e) ||
             (s->config.work != NULL &&
              store_staged_count(s->store) - before > s->config.work->apply_max / 2))
             break;

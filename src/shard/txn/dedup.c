@@ -51,19 +51,32 @@ static uint8_t dedup_item_kind(const struct shard *s)
     return BY_MODE(s->mode_column, SYSTEM_DEDUP, SYSTEM_DEDUP, SYSTEM_PAXOS_DEDUP);
 }
 
-static struct dedup_key dedup_item_key(const struct shard *s, struct bytes id)
+/* Only MODE paxos uses `slot`. */
+static struct dedup_key dedup_key_in_slot(const struct shard *s, struct bytes id, uint32_t slot)
 {
     struct dedup_key key = {.at = {dedup_item_kind(s)}, .len = 1};
 
     check(id.len > 0 && id.len <= SHARD_REQUEST_ID_MAX);
     if (mode_has(s, CAPABILITY_SLOT_OWNERS)) {
-        const uint32_t slot = s->mode->slots->request_slot(s);
         key.at[key.len++] = (uint8_t)(slot >> 8);
         key.at[key.len++] = (uint8_t)slot;
     }
     memcpy(key.at + key.len, id.at, id.len);
     key.len += id.len;
     return key;
+}
+
+static struct dedup_key dedup_item_key(const struct shard *s, struct bytes id)
+{
+    return dedup_key_in_slot(
+        s, id, mode_has(s, CAPABILITY_SLOT_OWNERS) ? s->mode->slots->request_slot(s) : 0);
+}
+
+uint64_t dedup_fetch_id(struct shard *s, struct bytes id, uint32_t slot)
+{
+    const struct dedup_key key = dedup_key_in_slot(s, id, slot);
+
+    return store_fetch_system_item(s->store, (struct bytes){key.at, key.len});
 }
 
 uint32_t dedup_inherited_slot(const struct shard *s, struct bytes id)

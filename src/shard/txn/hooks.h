@@ -58,6 +58,8 @@ int64_t txn_oldest_prepare_ms(const struct shard *s);
  * writes the original reply, or an error if that reply is unavailable or the id belongs
  * to other commands. */
 bool dedup_repeat_reply(struct shard *s, const struct shard_request *q, struct reply *reply);
+/* Like store_fetch_key(), for the record of the id of a request whose keys are in `slot`. */
+uint64_t dedup_fetch_id(struct shard *s, struct bytes id, uint32_t slot);
 /* Returns the hash slot in which a MODE paxos shard stores an id that it has inherited from a shard
  * of another mode. Such an id does not show which keys its request has used. */
 uint32_t dedup_inherited_slot(const struct shard *s, struct bytes id);
@@ -79,6 +81,8 @@ void lock_init_state(struct shard *s);
 /* Forgets the end times of all locks when leadership ends. */
 void lock_reset_state(struct shard *s);
 void lock_free_state(struct shard *s);
+/* Like store_fetch_key(), for the next item that a command on the lock `name` reads. */
+uint64_t lock_fetch_item(struct shard *s, struct bytes name);
 /* Removes locks whose TTL has run out. The leader calls this before it sends the
  * iteration's entries. */
 void lock_on_iteration(struct shard *s);

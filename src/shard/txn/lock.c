@@ -38,6 +38,7 @@
 #include "shard/txn/lock_move.h"
 #include "shard/txn/mirror_portable.h"
 #include "shard/txn/record_codec.h"
+#include "store/fetch.h"
 
 enum {
     NAME_MAX_BYTES = SYSTEM_KEY_MAX - 1,
@@ -433,6 +434,17 @@ uint64_t shard_count_locks(const struct shard *s)
 static bool is_valid_name(struct bytes b)
 {
     return b.len > 0 && b.len <= NAME_MAX_BYTES;
+}
+
+uint64_t lock_fetch_item(struct shard *s, struct bytes name)
+{
+    uint8_t key[SYSTEM_KEY_MAX];
+
+    if (!is_valid_name(name)) return 0;
+    const uint64_t tag = store_fetch_system_item(s->store, make_item_key(key, SYSTEM_LOCK, name));
+    return tag != 0 ? tag
+                    : store_fetch_system_item(
+                          s->store, make_item_key(key, SYSTEM_FENCING_TOKEN, BYTES_OF("")));
 }
 
 static enum error_code parse_ttl(struct bytes text, int64_t *ms)

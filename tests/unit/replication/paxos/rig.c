@@ -70,7 +70,7 @@ struct rig {
     uint32_t n_new_members, epoch;
     const char *mutant;
     bool is_scripted;
-    bool has_turns;
+    bool has_turns, has_cold_data;
     bool forbids_unknown_outcome;
     bool forbids_discard;
     uint32_t n_discarded;
@@ -188,8 +188,26 @@ static bool is_busy(void *ctx)
     return false;
 }
 
-static const struct paxos_log rig_log = {
-    log_promise, log_write, log_state, encode_summary, encode_state, key_versions_match, is_busy};
+/* The id of a load is the time at which the load ends. */
+static uint64_t start_loading(void *ctx, enum paxos_data data, uint32_t slot, struct bytes body)
+{
+    struct rig *r = ((struct node *)ctx)->rig;
+
+    (void)data;
+    (void)slot;
+    (void)body;
+    if (!r->has_cold_data || random_below(r, 4) != 0) return 0;
+    return r->time.ns + prng_below(&r->prng, 10 * NS_PER_MS);
+}
+
+static bool is_loading(void *ctx, uint64_t id)
+{
+    return ((const struct node *)ctx)->rig->time.ns < id;
+}
+
+static const struct paxos_log rig_log = {log_promise,    log_write,     log_state,
+                                         encode_summary, encode_state,  key_versions_match,
+                                         is_busy,        start_loading, is_loading};
 
 /* ---- members ---- */
 
@@ -550,6 +568,7 @@ static struct rig *rig_new(uint64_t seed, const char *mutant, bool is_scripted)
     r->mutant = mutant;
     r->is_scripted = is_scripted;
     r->has_turns = !is_scripted && seed % 2 == 0;
+    r->has_cold_data = !is_scripted && seed % 3 == 2;
     r->time.ns = NS_PER_SEC;
     r->epoch = r->step = 1;
     for (uint32_t i = 0; i < RIG_MEMBERS; i++)

@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* A simulated MODE paxos shard. Each member has a log, a disk, and one hash slot with two keys.
  * Clients append to the keys and read them. A seed determines which messages are lost, delayed or
- * duplicated, which members restart, and whether a fourth member joins the three or replaces one.
+ * duplicated, which wait for the disk, which members restart, and whether a fourth member joins the
+ * three or replaces one.
  *
  * A value is the list of the calls that appended to it, so the value shows its entire history.
  * Every value that a client sees must be a prefix of one list. That list must contain each

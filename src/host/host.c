@@ -359,6 +359,7 @@ static int serve_until_exit(struct host *h, struct server *server)
     rdb_jobs_stop(h->rdb);
     supervisor_kill_all(h->supervisor);
     if (code != 0 && h->audit != NULL) audit_file_close(h->audit);
+    log_writer_flush(h->log.writer);
     /* After an error, exit without joining the threads, because one may be stuck on the
      * disk that caused the error. Durable data is already on disk, so no cleanup is
      * needed. */
@@ -494,7 +495,7 @@ static int run_with_engine(struct host *h)
     return run_with_event_loop(h);
 }
 
-/* Opens the optional files, and then runs the server. host_run() closes what was opened. */
+/* Opens the optional files, and then runs the server. The caller closes what was opened. */
 static int run_with_files(struct host *h)
 {
     const struct config *c = h->config;
@@ -524,17 +525,36 @@ static int log_data_dir_error(const struct host *h, const struct data_dir_error 
     return why->exit_code;
 }
 
+static int run_with_data_dir(struct host *h)
+{
+    struct data_dir_error why;
+
+    if (!data_dir_open(&h->dir, h->config->data, &why)) return log_data_dir_error(h, &why);
+    if (h->dir.is_new)
+        log_linef(&h->log, LOG_WARNING,
+                  "created a new data directory, %s: this server starts without data", h->dir.path);
+    h->rewrite = config_rewrite_new(h->config, &h->log);
+    const int code = run_with_files(h);
+    if (h->engine != NULL) kv_rocksdb_close(h->engine);
+    if (h->audit != NULL) audit_file_close(h->audit);
+    members_file_close(h->members);
+    config_rewrite_free(h->rewrite);
+    data_dir_close(&h->dir);
+    return code;
+}
+
 int host_run(const struct config *config, const struct config_secrets *secrets,
              struct tls_credentials *tls, const struct config_problems *warnings)
 {
     struct host h = {
         .config = config,
-        .log = {.fd = STDERR_FILENO, .level = config->log_level},
+        .log = {.fd = STDERR_FILENO,
+                .level = config->log_level,
+                .writer = log_writer_start(STDERR_FILENO)},
         .secrets = secrets,
         .tls = tls,
         .mem = memory_new_allocator(config->memory_bytes),
     };
-    struct data_dir_error why;
 
     log_linef(&h.log, LOG_INFO, "sennit %s, process %ld, data in %s", SENNIT_VERSION,
               (long)getpid(), config->data);
@@ -543,16 +563,7 @@ int host_run(const struct config *config, const struct config_secrets *secrets,
     log_memory_limit(&h);
     raise_open_file_limit(&h);
     loop_prepare_process();
-    if (!data_dir_open(&h.dir, config->data, &why)) return log_data_dir_error(&h, &why);
-    if (h.dir.is_new)
-        log_linef(&h.log, LOG_WARNING,
-                  "created a new data directory, %s: this server starts without data", h.dir.path);
-    h.rewrite = config_rewrite_new(config, &h.log);
-    const int code = run_with_files(&h);
-    if (h.engine != NULL) kv_rocksdb_close(h.engine);
-    if (h.audit != NULL) audit_file_close(h.audit);
-    members_file_close(h.members);
-    config_rewrite_free(h.rewrite);
-    data_dir_close(&h.dir);
+    const int code = run_with_data_dir(&h);
+    log_writer_flush(h.log.writer);
     return code;
 }

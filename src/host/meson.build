@@ -71,6 +71,7 @@ host_sources = files(
     'os/entropy.c',
     'os/fatal.c',
     'os/log.c',
+    'os/log_writer.c',
     'os/mac.c',
     'os/memory.c',
     'os/memory_size.c',

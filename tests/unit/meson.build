@@ -279,7 +279,7 @@ host_unit_tests = [
     ['host/engine/lmdb_cursor', ['host/engine/lmdb_cursor_test.c'], ['engine/kv_lmdb.c', 'engine/lmdb_cursor.c'], [lmdb]],
     ['host/engine/store_dir', engine_support + ['host/engine/store_dir_test.c'],
         engine + ['disk/data_dir.c', 'engine/kv_lmdb.c', 'engine/lmdb_cursor.c', 'engine/store_dir.c', 'os/clock.c',
-            'os/log.c'], engine_libraries + [lmdb]],
+            'os/log.c', 'os/log_writer.c'], engine_libraries + [lmdb]],
     ['host/os/memory', ['host/os/memory_test.c'], ['os/memory.c', 'os/priority.c'], [threads]],
     ['host/config/text_file', ['host/config/text_file_test.c'], ['config/text_file.c'], []],
     ['host/tls/session', ['host/tls/session_test.c'], ['tls/errors.c', 'tls/session.c'], [libssl, libcrypto, threads]],

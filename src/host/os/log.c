@@ -2,11 +2,10 @@
 /* Formats and writes the lines of the server log. See log.h. */
 #include "host/os/log.h"
 
-#include <errno.h>
+#include <inttypes.h>
 #include <stdarg.h>
 #include <stdio.h>
 #include <time.h>
-#include <unistd.h>
 
 #include "base/utf8.h"
 #include "host/os/clock.h"
@@ -29,19 +28,33 @@ size_t log_format_time(char text[LOG_TIME_MAX], struct wall_time at)
     return len + (size_t)snprintf(text + len, LOG_TIME_MAX - len, ".%03dZ", (int)(at.ms % 1000));
 }
 
-void log_line(const struct log *log, enum server_log_level level, const char *text)
+static void write_line(const struct log *log, enum server_log_level level, const char *text)
 {
     struct bytes rest = bytes_of_str(text);
     char line[LOG_LINE_MAX];
 
-    if (level < log->level) return;
     size_t len = log_format_time(line, clock_wall());
     len += (size_t)snprintf(line + len, sizeof line - len, " %-5s ", log_level_name(level));
     len += utf8_escape(&rest, line + len, sizeof line - 1 - len);
     line[len++] = '\n';
-    /* Write errors are ignored, because there is nowhere to report them. */
-    while (write(log->fd, line, len) < 0 && errno == EINTR)
-        continue;
+    if (log->writer != NULL)
+        log_writer_append(log->writer, (struct bytes){(const uint8_t *)line, len});
+    else
+        log_write_now(log->fd, (struct bytes){(const uint8_t *)line, len});
+}
+
+void log_line(const struct log *log, enum server_log_level level, const char *text)
+{
+    char notice[128];
+
+    if (level < log->level) return;
+    const uint64_t n_lost = log->writer != NULL ? log_writer_take_lost(log->writer) : 0;
+    if (n_lost > 0) {
+        snprintf(notice, sizeof notice,
+                 "log lines lost: %" PRIu64 ", because standard error accepted no data", n_lost);
+        write_line(log, LOG_WARNING, notice);
+    }
+    write_line(log, level, text);
 }
 
 void log_linef(const struct log *log, enum server_log_level level, const char *format, ...)

@@ -11,6 +11,7 @@
 
 #include "base/bytes.h"
 #include "base/ids.h"
+#include "host/os/log_writer.h"
 #include "server/server.h"
 
 enum { LOG_LINE_MAX = 2048 }; /* Longer lines are truncated. */
@@ -19,6 +20,7 @@ enum { LOG_TIME_MAX = 48 };
 struct log {
     int fd;
     enum server_log_level level;
+    struct log_writer *writer; /* If NULL, the caller's thread writes each line. */
 };
 
 /* Returns the name of a level: "debug", "info", "warn" or "error". */

@@ -67,6 +67,76 @@ def test_other_clients_go_on_while_a_read_hangs(make_cluster, library, mode, nam
         assert is_correct([waiting.read() for _ in commands])
 
 
+@pytest.mark.parametrize("mode", MODES)
+@pytest.mark.long_except("raft", "paxos")
+def test_a_repeated_request_waits_for_its_id(make_cluster, library, mode):  # noqa: F811
+    cluster = make_cluster(0, args=["--request-timeout", "60s"])
+    server, disk = start(cluster, mode, library)
+    request = [("CLIENT", "REQUEST", "first"), ("INCR", "k:hot")]
+    with server.conn() as c:
+        assert c.pipeline(request) == ["OK", 1]
+        for n in range(300):  # Other ids fill the blocks that the server reads at its start.
+            assert c.pipeline([("CLIENT", "REQUEST", n), ("SET", key(n), n, "GET")])[0] == "OK"
+    checkpoint(server)
+    assert server.terminate() == 0
+    cluster.restart(server)
+    cluster.wait_writes(server, "k:hot")
+    disk.order(HANGS, ".sst", "read")
+    with server.conn(timeout=60) as waiting:
+        waiting.send_raw(b"".join(encode(*command) for command in request))
+        wait_until(lambda: int(server.info()["store_fetches_running"]) > 0, what="a fetch")
+        assert server.ask("GET", "k:hot") == b"1"
+        disk.order(0)
+        assert [waiting.read() for _ in request] == ["OK", 1]
+    assert server.ask("GET", "k:hot") == b"1"
+
+
+def test_a_lock_command_waits_for_its_lock(make_cluster, library):  # noqa: F811
+    cluster = make_cluster(0, args=["--request-timeout", "60s", "--memory", "64mb"])
+    server, disk = start(cluster, "raft", library)
+    with server.conn(timeout=60) as c:
+        token = c("LOCK", "ACQUIRE", "k:lock", 600_000)
+        # The other locks keep this one out of the blocks that background work reads.
+        c.pipeline([("LOCK", "ACQUIRE", key(n), 600_000, "OWNER", "o" * 200) for n in range(1000)])
+        for n in range(200):
+            assert c("SET", f"filler{n}", b"x" * 100_000) == "OK"
+    checkpoint(server)
+    assert server.terminate() == 0
+    cluster.restart(server)
+    cluster.wait_writes(server, "k:hot")
+    with server.conn(timeout=60) as c:
+        assert c("SET", "k:lock", "a key of the same name, which needs no fetch") == "OK"
+        for n in range(200):  # These reads evict the lock, which the new leader has listed.
+            assert c("GETRANGE", f"filler{n}", 0, 0) == b"x"
+    disk.order(HANGS, ".sst", "read")
+    with server.conn(timeout=60) as waiting:
+        waiting.send_raw(encode("LOCK", "RELEASE", "k:lock", token))
+        wait_until(lambda: int(server.info()["store_fetches_running"]) > 0, what="a fetch")
+        assert server.ask("GET", "k:hot") == b"1"
+        disk.order(0)
+        assert waiting.read() == 1
+
+
+def test_a_multi_master_write_waits_for_the_pages_that_it_only_updates(
+        make_cluster, library):  # noqa: F811
+    cluster = make_cluster(0, args=["--request-timeout", "60s"])
+    server, disk = start(cluster, "multi", library)
+    assert server.ask("HSET", "k:h", *[word for m in MEMBERS for word in (m, "old")]) == 8000
+    checkpoint(server)
+    assert server.terminate() == 0
+    cluster.restart(server)
+    cluster.wait_writes(server, "k:hot")
+    assert server.ask("HGET", "k:h", MEMBERS[9]) == b"old"
+    disk.order(HANGS, ".sst", "read")
+    with server.conn(timeout=60) as waiting:
+        waiting.send_raw(encode("HSET", "k:h", MEMBERS[9], "new"))
+        wait_until(lambda: int(server.info()["store_fetches_running"]) > 0, what="a fetch")
+        assert server.ask("GET", "k:hot") == b"1"
+        disk.order(0)
+        assert waiting.read() == 0
+    assert server.ask("HMGET", "k:h", *MEMBERS[8:11]) == [b"old", b"new", b"old"]
+
+
 def test_a_blocking_stream_read_waits_for_its_pages(make_cluster, library):  # noqa: F811
     cluster = make_cluster(0, args=["--request-timeout", "60s"])
     server, disk = start(cluster, "raft", library)

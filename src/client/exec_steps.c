@@ -20,6 +20,7 @@
 
 enum {
     STEPS_PER_ITERATION = 64,
+    REPLY_BYTES_PER_ITERATION = 1 << 20,
     /* A reply up to this size is never replaced with an error, because that would save no
      * memory. */
     SHORT_REPLY_BYTES = 256,
@@ -34,7 +35,7 @@ struct exec_steps {
     /* Scratch space for the argument array of the queued command that is being
      * processed. */
     struct buf args;
-    struct buf replies;
+    struct buf replies; /* The array's header, then the replies in the order of execution. */
     struct exec_order order;
     /* meta.version and cutover_adoption_round() at the time when `order` was made. */
     uint64_t order_meta_version, adoption_round;
@@ -474,8 +475,27 @@ static void append_subscribe_replies(const struct exec_steps *x, struct buf *out
     }
 }
 
-static void write_exec_reply_array(const struct exec_steps *x, struct reply *r)
+/* Returns whether x->replies already has one reply for each command, in the order of the queue. */
+static bool are_replies_in_order(const struct exec_steps *x)
 {
+    for (uint32_t i = 0; i < x->order.n; i++) {
+        const struct exec_command *e = &x->order.commands[i];
+        if (!e->done || (i > 0 && e->reply_at != e[-1].reply_at + e[-1].reply_len)) return false;
+    }
+    return true;
+}
+
+static void write_exec_reply_array(struct exec_steps *x, struct reply *r)
+{
+    /* Copying a long reply would stall the event loop. A muted reply is freed, but
+     * append_subscribe_replies() then still needs x->replies. */
+    if (x->replies.len > REPLY_BYTES_PER_ITERATION && !x->exec_reply->is_muted &&
+        r->out->len == 0 && r->out->mem == x->replies.mem && are_replies_in_order(x)) {
+        const struct buf empty = *r->out;
+        *r->out = x->replies;
+        x->replies = empty;
+        return;
+    }
     reply_array(r, x->order.n);
     for (uint32_t i = 0; i < x->order.n; i++) {
         const struct exec_command *e = &x->order.commands[i];
@@ -553,6 +573,7 @@ void exec_steps_begin(struct server *s, struct client *c)
         .watches_meta_version = c->queue_meta_version,
     };
     index_queued_commands(s, x, c->n_queued);
+    reply_array(&(struct reply){&x->replies, c->client_ctx.resp}, c->n_queued);
     c->multi_queue = c->watches = c->watch_databases = buf_new(s->mem);
     multi_reset(c);
     /* A preceding CLIENT REPLY SKIP has already been applied to the reply to EXEC, and
@@ -588,8 +609,9 @@ static bool is_reply_value_loading(struct server *s, struct client *c)
 void exec_steps_continue(struct server *s, struct client *c)
 {
     struct exec_steps *x = c->exec_steps;
+    const size_t replies_end = x->replies.len + REPLY_BYTES_PER_ITERATION;
 
-    for (uint32_t n = 0; n < STEPS_PER_ITERATION; n++) {
+    for (uint32_t n = 0; n < STEPS_PER_ITERATION && x->replies.len < replies_end; n++) {
         if (!exec_steps_may_continue(c) || is_reply_value_loading(s, c)) return;
         if (n > 0 && scripts_must_yield(s->scripts)) return;
         if (x->is_step_running) collect_step_replies(s, c);

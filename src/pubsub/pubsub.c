@@ -2,9 +2,12 @@
 /* This file manages the subscribers on this server, and publishes messages. */
 #include "pubsub/pubsub.h"
 
+#include "base/coroutine.h"
 #include "base/mutation.h"
 #include "route/request/task.h"
 #include "script/cache.h"
+
+enum { GLOB_STEPS_PER_WORK = 8 }; /* Converts to the units of base/coroutine.h. */
 
 /* ---- subscriptions ---- */
 
@@ -163,7 +166,9 @@ static uint64_t count_subscribers(void *ctx, enum subscription_kind kind, struct
                                                        &s->channel->match_queue.spent_steps) +
                        pubsub_count_remote_subscribers(s, kind, name);
 
-    scripts_charge_glob_time(s->scripts, s->channel->match_queue.spent_steps - before);
+    const uint64_t steps = s->channel->match_queue.spent_steps - before;
+    scripts_charge_glob_time(s->scripts, steps);
+    coroutine_charge(s->mem, steps / GLOB_STEPS_PER_WORK);
     return n;
 }
 

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Commands with very many channels, patterns or arguments take many event loop iterations."""
 import contextlib
+import select
 
 import pytest
 
@@ -210,6 +211,33 @@ def test_publish_matches_many_patterns_in_steps(server):
         with many_iterations(server, 20):
             assert c.pipeline([("PUBLISH", FIRST, i) for i in range(20)]) == [1] * 20
         assert read(subscriber, 20) == [[b"pmessage", FIRST, FIRST, b"%d" % i] for i in range(20)]
+
+
+def test_a_transaction_counts_its_messages_subscribers_in_steps(cluster, server):  # noqa: F811
+    patterns = [b"p%d*" % i for i in range(2000)]
+    messages = [("PUBLISH", b"x%d" % i, "m") for i in range(2000)]
+    with server.conn() as subscriber, server.conn(timeout=60) as c:
+        subscriber.send("PSUBSCRIBE", *patterns)
+        assert read(subscriber, len(patterns))[-1][2] == len(patterns)
+        for other in cluster:
+            wait_until(lambda s=other: s.ask("PUBSUB", "NUMPAT") == len(patterns))
+        before = counters(cluster, "requests_split")
+        replies = c.transaction(("SET", "k", "v"), *messages, ("PUBLISH", "p0", "last"))
+        assert replies == ["OK"] + [0] * len(messages) + [1]
+        assert counters(cluster, "requests_split") > before
+        assert subscriber.read() == [b"pmessage", b"p0*", b"p0", b"last"]
+
+
+def test_long_replies_of_a_transaction_without_keys_take_many_iterations(server):
+    with server.conn(timeout=60) as c:
+        docs = c("COMMAND", "DOCS")
+        c.send_raw(encode("MULTI") + encode("COMMAND", "DOCS") * 120)
+        assert read(c, 121)[-1] == "QUEUED"
+        before = counters([server], "loop_iterations")
+        c.send("EXEC")
+        assert select.select([c.sock], [], [], 60)[0]
+        assert counters([server], "loop_iterations") - before >= 20
+        assert c.read() == [docs] * 120
 
 
 def test_config_get_and_command_getkeys(server):

@@ -49,8 +49,8 @@ COMMAND = """
 ## Work of one command
 
 A shard executes one command at a time, so a command on millions of elements delays that shard's
-other clients for seconds. The server's other shards keep serving, except during a script, a
-transaction across shards, or while the server parses a command with very many arguments.
+other clients for seconds. The server's other shards keep serving, with
+[a few exceptions](../internals/modes.md#large-requests).
 A command that exceeds a limit fails and changes nothing. So does the
 script or the writing transaction that contains the command.
 

@@ -13,12 +13,24 @@
 #include "route/request/throttle.h"
 #include "server/access_reports.h"
 #include "server/lifecycle.h"
+#include "shard/txn/lock_move.h"
 
 enum {
     /* Maximum number of passes over the groups with pending work in one event loop
      * iteration. */
     PASSES_PER_ITERATION = 4,
 };
+
+static void log_deleted_orphans(struct server *s, struct group_state *gs)
+{
+    const uint64_t n = lock_take_deleted_orphans(gs->shard);
+
+    if (LIKELY(n == 0)) return;
+    server_log(s, LOG_WARNING,
+               "deleting %llu attached keys of shard %u after a promotion, because their locks are "
+               "not in that shard; the owners must write and attach the keys again",
+               (unsigned long long)n, gs->group.v);
+}
 
 /* Returns whether the Raft message may be sent ahead of its group's queued bulk data. */
 static bool is_urgent_raft_message(const struct server *s, const struct raft_msg *m)
@@ -208,6 +220,7 @@ static void group_state_step(struct server *s, struct group_state *gs)
     release_wal_entries(s, gs);
     if (out.role_changed) on_role_changed(s, gs);
     integrity_advance_checks(s, gs);
+    log_deleted_orphans(s, gs);
     notify_publish_shard_events(s, gs->shard);
     paxos_change_continue_pause(s, gs);
     sites_continue_change(s, gs);

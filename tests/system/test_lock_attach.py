@@ -2,13 +2,14 @@
 """LOCK ATTACH: no attached key outlives its lock, and no other key ends with the lock."""
 import itertools
 import json
+import re
 
 import pytest
 
 from cluster import is_retryable, run, wait_until
 from continuous_backup import Follower, contents, moment, restored, write
 from feed_reader import Reader
-from mirror_process import Mirror
+from mirror_process import Mirror, run_mirror, shards
 from test_standby import promote, wait_arrived
 from wire import Error, table
 
@@ -257,6 +258,10 @@ def test_backups_omit_attached_keys(make_cluster, tmp_path):
 
 
 @pytest.mark.slow
+def count_logged_orphans(server):
+    return sum(map(int, re.findall(r"deleting (\d+) attached keys", server.log_text())))
+
+
 def test_a_promoted_standby_ends_the_keys(make_cluster):
     source, target = make_cluster(1)[0], make_cluster(1)[0]
     write(source, "KEYSPACE CREATE own MODE raft")
@@ -272,10 +277,55 @@ def test_a_promoted_standby_ends_the_keys(make_cluster):
             cases.pop(0).check_release(c)
             wait_arrived(source, target, "own:marker")
             assert contents(target, "own") == contents(source, "own")
-    promote(target)
+    output = promote(target)
     with target.conn() as c:
         for case in cases:
             case.check_release(c)
         assert 0 < count_keys(c, "own:spread") == c("EXISTS", *spread) < len(spread)
+        n_deleted = len(spread) - c("EXISTS", *spread)
+        assert f"own: the promotion deletes {n_deleted} attached keys" in output
+        wait_until(lambda: count_logged_orphans(target) == n_deleted)
         assert c("LOCK", "RELEASE", "own:spread", token) == 1
         assert c("EXISTS", *spread) == 0
+
+
+def test_a_promoted_partial_copy_reports_keys_without_their_lock(make_cluster):
+    source, target = make_cluster(1)[0], make_cluster(1)[0]
+    write(source, "KEYSPACE CREATE own MODE raft")
+    with source.conn() as c:
+        register(c, "own:us:lock", "own:eu:1", "own:eu:2")
+        register(c, "own:eu:lock", "own:eu:3")
+    with Mirror(source, target, "own", "--prefix", "own:eu:") as mirror:
+        mirror.wait_for("following the source")
+        wait_arrived(source, target, "own:eu:marker")
+    assert [int(shard["orphaned-keys"]) for shard in shards(target, "own")] == [2]
+    assert "own: the promotion deletes 2 attached keys" in promote(target, "own")
+    wait_until(lambda: target.ask("MGET", "own:eu:1", "own:eu:2", "own:eu:3") == [None, None, b"1"])
+    wait_until(lambda: count_logged_orphans(target) == 2)
+
+
+@pytest.mark.parametrize("resharded", ["source", "target"])
+def test_a_switchover_keeps_the_keys(make_cluster, resharded):
+    source, target = make_cluster(1)[0], make_cluster(1)[0]
+    spread = [f"own:spread{i}" for i in range(20)]
+    write(source, f"KEYSPACE CREATE own MODE raft SHARDS {4 if resharded == 'source' else 1}")
+    with Mirror(source, target, "own") as mirror:
+        mirror.wait_for("following the source")
+        wait_arrived(source, target, "own:marker")
+    if resharded == "source":
+        write(source, "KEYSPACE ALTER own SHARDS 1")
+    else:
+        write(target, "KEYSPACE ALTER own SHARDS 4")
+    with source.conn() as c:
+        token = register(c, "own:spread", *spread)
+    if resharded == "target":
+        output = run_mirror(source, target, "own", "--switch", code=1)
+        assert "KEYSPACE ALTER own SHARDS 1" in output and "nothing was switched" in output
+        assert source.ask("SET", "own:marker", 1) == "OK"
+        write(target, "KEYSPACE ALTER own SHARDS 1")
+    run_mirror(source, target, "own", "--switch", code=0)
+    with target.conn() as c:
+        assert count_keys(c, "own:spread") == c("EXISTS", *spread) == len(spread)
+        assert c("LOCK", "RELEASE", "own:spread", token) == 1
+        assert c("EXISTS", *spread) == 0
+    assert count_logged_orphans(target) == 0

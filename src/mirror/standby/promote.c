@@ -315,6 +315,31 @@ static void print_later_writes(const struct promotion *p)
                timestamp_format(p->later_cut_ms, time));
 }
 
+/* Reports the attached keys that the promotion deletes (shard/txn/attachment.h). A switchover fails
+ * instead. It has checked that before, but a resharding of the target may have ended since. */
+static enum mirror_result check_orphans(struct promotion *p, bool is_switchover)
+{
+    struct target_keyspace *k;
+
+    for (uint64_t at = 0; (k = next_mirror(p, &at)) != NULL;) {
+        const enum mirror_result result = k->is_resharding ? target_refresh(p->t, k) : MIRROR_OK;
+
+        if (result != MIRROR_OK && is_switchover) return result;
+        if (k->n_orphans == 0) continue;
+        if (is_switchover)
+            return target_set_error(p->t, MIRROR_FAILED,
+                                    "%s: the target would delete %llu attached keys, because their "
+                                    "locks are in other shards there; give the target the source's "
+                                    "SHARDS, and run this command again",
+                                    k->name, (unsigned long long)k->n_orphans);
+        print_warning("%s: the promotion deletes %llu attached keys, because their locks are in "
+                      "other shards or were not copied; the owners get no error, and must write "
+                      "and attach the keys again",
+                      k->name, (unsigned long long)k->n_orphans);
+    }
+    return MIRROR_OK;
+}
+
 /* A KEYSPACE ALTER on a connection of its own. */
 struct pending_alter {
     const struct target_keyspace *keyspace;
@@ -398,6 +423,7 @@ enum mirror_result promote_keyspaces(struct target *t, const struct arg_list *na
     if (result == MIRROR_OK && prints && next_mirror(&p, &(uint64_t){0}) == NULL)
         printf("nothing to promote: no keyspace has MIRROR yes\n");
     if (result == MIRROR_OK) result = cancel_reshardings(&p);
+    if (result == MIRROR_OK) result = check_orphans(&p, is_switchover);
     if (result == MIRROR_OK) result = make_all_writable(&p, prints);
     print_later_writes(&p);
     for (uint64_t at = 0; result == MIRROR_OK && (k = next_mirror(&p, &at)) != NULL;)

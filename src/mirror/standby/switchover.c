@@ -177,6 +177,29 @@ static enum mirror_result compare_options(struct standby_switch *w, const struct
                             option);
 }
 
+/* Fails if the promotion would delete attached keys (shard/txn/attachment.h). Until the source is
+ * frozen, this waits for a resharding of the target, which may join the keys and their locks. */
+static enum mirror_result check_no_orphans(struct standby_switch *w, const struct keyspace_pair *k)
+{
+    struct keyspace_state state;
+
+    if (k->is_promoted || k->copy->n_orphans == 0) return MIRROR_OK;
+    const bool may_change = !get_cut(w, k, &state) || state.wanted_shards != 0 ||
+                            k->copy->is_resharding;
+    return target_set_error(
+        &w->base.target, may_change && w->base.driver.freeze_ms == 0 ? MIRROR_RETRY : MIRROR_FAILED,
+        "the target would delete %llu attached keys, because their locks are in other shards "
+        "there; complete KEYSPACE ALTER %s SHARDS %u on the target, and run this command again",
+        (unsigned long long)k->copy->n_orphans, k->copy->name, options_shards(k->policy));
+}
+
+static enum mirror_result check_keyspace(struct standby_switch *w, const struct keyspace_pair *k)
+{
+    const enum mirror_result result = compare_options(w, k);
+
+    return result == MIRROR_OK ? check_no_orphans(w, k) : result;
+}
+
 static enum mirror_result freeze_source(struct standby_switch *w, const struct keyspace_pair *k)
 {
     return k->is_promoted ? MIRROR_OK
@@ -230,7 +253,10 @@ static enum mirror_result check_complete(struct standby_switch *w, const struct 
             result = check_at_end(w, s.name, s.position.id,
                                   k->copy->has_leader ? "promised" : "closed");
     }
-    return result == MIRROR_OK ? compare_options(w, k) : result;
+    /* The number of orphans was fetched before the record, and so may be older than the cut. */
+    if (result == MIRROR_OK && k->copy->has_leader)
+        result = target_refresh(&w->base.target, k->copy);
+    return result == MIRROR_OK ? check_keyspace(w, k) : result;
 }
 
 /* ---- steps for the cluster ---- */
@@ -378,7 +404,7 @@ static enum mirror_result run_step(void *context, enum switch_step step)
     case STEP_INSPECT: return inspect_cluster(w);
     case STEP_CATCH_UP: return visit_keyspaces(w, check_recent);
     case STEP_CHECK:
-        result = compare_clusters(w, compare_options);
+        result = compare_clusters(w, check_keyspace);
         return result == MIRROR_OK ? limits_admit_promotion(&w->base.target, &o->keyspaces)
                                    : result;
     case STEP_COMPARE_ALL:

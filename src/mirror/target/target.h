@@ -25,6 +25,7 @@ struct target_keyspace {
     bool exists; /* If false, the other fields are 0. */
     bool is_mirror, has_leader, is_paxos, is_resharding;
     bool has_keys, was_written; /* When the keyspace was last fetched. */
+    uint64_t n_orphans;         /* At that time: the attached keys that a promotion would delete. */
     uint8_t database;
     struct buf policy; /* The options, as in a manifest, with a terminating zero. */
     uint32_t first_shard, n_shards;

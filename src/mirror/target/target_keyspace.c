@@ -107,9 +107,11 @@ static enum mirror_result fetch_cursors(struct target *t, struct target_keyspace
     k->first_shard = (uint32_t)row_get_count(row, "shard");
     k->database = (uint8_t)row_get_count(row, "database");
     k->has_keys = k->was_written = false;
+    k->n_orphans = 0;
     for (uint32_t i = 0; i < t->reply->n; i++, row += row->span) {
         k->has_keys |= row_get_count(row, "keys") > 0;
         k->was_written |= row_get_count(row, "written") > 0;
+        k->n_orphans += row_get_count(row, "orphaned-keys");
         if (!has_moved && !replaces) continue;
         copy_to_str(k->shards[i].name, MIRROR_NAME_MAX, row_get_text(row, "name"));
         copy_to_str(k->shards[i].cursor, MIRROR_CURSOR_MAX + 1, row_get_text(row, "cursor"));
@@ -177,6 +179,7 @@ static void forget_keyspace(struct target *t, struct target_keyspace *k)
     k->exists = k->is_mirror = k->has_keys = k->was_written = k->is_resharding = false;
     k->first_shard = 0;
     k->token = 0;
+    k->n_orphans = 0;
     k->stored.len = 0;
     k->record = (struct mirror_record){.state = RECORD_NONE};
 }

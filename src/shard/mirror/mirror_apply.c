@@ -11,6 +11,7 @@
 #include "shard/keyspace_error.h"
 #include "shard/mirror/mirror.h"
 #include "shard/txn/hooks.h"
+#include "shard/txn/lock_move.h"
 #include "shard/txn/mirror_portable.h"
 
 enum { CONTACT_BYTES = 2 * sizeof(uint64_t) };
@@ -241,7 +242,7 @@ struct mirror_progress shard_mirror_progress(struct shard *s, struct wall_time n
 
 void mirror_reply_status(struct shard *s, const struct command_call *call)
 {
-    enum { PAIRS = 11 };
+    enum { PAIRS = 12 };
     const struct mirror_progress progress = shard_mirror_progress(s, call->now);
     const struct meta_shard record = own_meta_shard(s);
     struct reply *r = call->reply;
@@ -265,4 +266,5 @@ void mirror_reply_status(struct shard *s, const struct command_call *call)
     reply_map_field_uint(r, "last-slot", record.slot_last);
     reply_map_field_uint(r, "keys", store_key_count(s->store));
     reply_map_field_uint(r, "written", mirror_was_written(s));
+    reply_map_field_uint(r, "orphaned-keys", lock_count_orphans(s));
 }

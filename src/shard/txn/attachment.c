@@ -37,6 +37,7 @@ struct attachments {
     struct buf changed;
     struct log_index changed_in;
     void (*plain_emit)(void *ctx, const struct effect *effect);
+    uint64_t n_unreported_orphans; /* For attachments_take_orphan_count(). */
 };
 
 static void emit_and_detach(void *ctx, const struct effect *e);
@@ -361,6 +362,16 @@ uint32_t attachments_count(const struct shard *s, struct lock_grant lock)
     return g != NULL ? g->n_keys : 0;
 }
 
+uint64_t attachments_count_all(const struct shard *s)
+{
+    const struct attachments *x = s->locks.attachments;
+    uint64_t n = 0, at = 0;
+
+    for (const struct key_group *g; x != NULL && (g = hmap_next_value(&x->groups, &at)) != NULL;)
+        n += g->n_keys;
+    return n;
+}
+
 void attachments_collect_claims(const struct shard *s, struct lock_grant lock, struct buf *claims)
 {
     for (const struct attachment *a = first_key(find_group(s, lock)); a != NULL;
@@ -436,6 +447,16 @@ void attachments_find_orphans(struct shard *s,
         if (!is_held(s, grant_of(g))) buf_put_u64(&x->orphans, grant_hash(grant_of(g)));
 }
 
+uint64_t attachments_take_orphan_count(struct shard *s)
+{
+    struct attachments *x = s->locks.attachments;
+
+    if (LIKELY(x == NULL)) return 0;
+    const uint64_t n = x->n_unreported_orphans;
+    x->n_unreported_orphans = 0;
+    return n;
+}
+
 bool attachments_have_orphans(const struct shard *s)
 {
     return s->locks.attachments != NULL && s->locks.attachments->orphans.len > 0;
@@ -453,6 +474,7 @@ void attachments_delete_orphans(struct shard *s)
         const struct key_group *g = hmap_find(&x->groups, hash);
         n_keys += g != NULL ? g->n_keys : 1;
         if (g != NULL && !attachments_can_expire(s, grant_of(g))) continue;
+        if (g != NULL) x->n_unreported_orphans += g->n_keys;
         delete_group(s, hash, EFFECT_EXPIRED);
         x->orphans.len -= sizeof hash;
         memmove(x->orphans.at + at, x->orphans.at + x->orphans.len, sizeof hash);

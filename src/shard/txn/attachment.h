@@ -13,7 +13,8 @@
  * not know which PUT was an edit (effect.is_edit), and gets the removals from its source.
  *
  * An *orphan* is an attached key whose lock is not in the shard. A standby with other shards than
- * its source may have orphans, and deletes them when it is promoted. */
+ * its source, or a partial copy, may have orphans, and deletes them when it is promoted. MIRROR
+ * STATUS counts the orphans, so that a switchover can refuse to lose them. */
 #pragma once
 
 #include "shard/replica_ops.h"
@@ -52,6 +53,8 @@ void attachments_detach_slots(struct shard *s, uint32_t first_slot, uint32_t las
 
 /* Returns the number of keys that are attached to the lock. */
 uint32_t attachments_count(const struct shard *s, struct lock_grant lock);
+/* Returns the number of attached keys in the shard. */
+uint64_t attachments_count_all(const struct shard *s);
 /* Appends a write claim (claims.h) for each key of the lock. */
 void attachments_collect_claims(const struct shard *s, struct lock_grant lock, struct buf *claims);
 /* Returns whether a transaction holds a key of the lock. */
@@ -68,6 +71,8 @@ void attachments_delete_keys(struct shard *s, struct lock_grant lock, uint8_t fl
 void attachments_find_orphans(struct shard *s,
                               bool (*is_held)(struct shard *s, struct lock_grant lock));
 bool attachments_have_orphans(const struct shard *s);
+/* Returns the number of orphans whose deletion was logged since the last call. */
+uint64_t attachments_take_orphan_count(struct shard *s);
 /* Logs the deletion of some orphans. */
 void attachments_delete_orphans(struct shard *s);
 /* Finds a key that the running resharding would separate from its lock. The name is valid until

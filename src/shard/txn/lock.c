@@ -818,6 +818,26 @@ uint64_t lock_count_prefix(const struct shard *s, struct bytes prefix)
     return n;
 }
 
+uint64_t lock_count_orphans(struct shard *s)
+{
+    struct key_walk w = system_kind_walk(SYSTEM_LOCK);
+    struct bytes name;
+    struct lock_record lock;
+
+    if (!s->is_ready || !mode_has(s, CAPABILITY_LOCK_TIMERS) || !mirror_keeps_portable_items(s))
+        return 0;
+    lock_update_leases(s);
+    uint64_t n = attachments_count_all(s);
+    while (n > 0 && next_lock(s, &w, &name, &lock))
+        n -= attachments_count(s, (struct lock_grant){name, lock.token});
+    return n;
+}
+
+uint64_t lock_take_deleted_orphans(struct shard *s)
+{
+    return attachments_take_orphan_count(s);
+}
+
 bool lock_was_ever_granted(const struct shard *s)
 {
     uint8_t key[SYSTEM_KEY_MAX];

@@ -29,3 +29,9 @@ uint64_t lock_count_prefix(const struct shard *s, struct bytes prefix);
 bool lock_was_ever_granted(const struct shard *s);
 /* Adds the removal of the lock `name`, which must exist, to the current entry. */
 void lock_remove(struct shard *s, struct bytes name);
+/* Returns the number of attached keys that a promotion of this mirror would delete, because their
+ * locks are not in the shard. Returns 0 unless the replica is a mirror's ready leader. */
+uint64_t lock_count_orphans(struct shard *s);
+/* Returns the number of such keys that the replica has begun to delete since the last call. Any
+ * replica may call this. */
+uint64_t lock_take_deleted_orphans(struct shard *s);

@@ -255,6 +255,31 @@ def test_the_tools_refuse_prefixes_that_no_key_can_have(one, target):
         assert f"{k}:eu:1" in str(once(s, k, *flags("{" + k, prefix)))
 
 
+def test_the_tools_refuse_prefixes_of_another_keyspace_for_default(one, target):
+    s, k = one[0], create(one)
+    for prefix in (f"{k}:eu:", f"{{{k}:"):
+        assert f"belong to keyspace '{k}'" in once(s, "default", *flags(prefix), code=1)
+    for other in ([], ["--compare"]):
+        assert "no --prefix can match" in run_mirror(s, target, "default", *flags(f"{k}:eu:"),
+                                                     *other, code=1)
+    for prefixes in ([k], ["default:"], [f"{k}:eu:", "nothing:"]):
+        once(s, "default", *flags(*prefixes))
+
+
+def test_readers_of_default_resume_after_their_keys_are_adopted(make_cluster, tmp_path):
+    s, target = make_cluster(1)[0], make_cluster(1)[0]
+    words, cursor = ["default", *flags("cfg:eu:")], ["--cursor-file", tmp_path / "cursor"]
+    execute(s, ("SET", "cfg:eu:1", "first"))
+    once(s, *words, *cursor)
+    with Mirror(s, target, *words) as mirror:
+        mirror.wait_for("following the source")
+    execute(s, ("KEYSPACE", "CREATE", "cfg", "MODE", "raft", "ADOPT"))
+    execute(s, ("SET", "cfg:eu:1", "second"))
+    once(s, *words, *cursor)
+    with Mirror(s, target, *words):
+        wait_until(lambda: target.ask("GET", "cfg:eu:1") == b"second", 60)
+
+
 @pytest.mark.slow
 def test_a_comparison_of_default_includes_adopted_keys(make_cluster):
     s, target = make_cluster(1)[0], make_cluster(1)[0]
@@ -365,7 +390,7 @@ def test_tls_users_and_a_killed_leader(make_cluster, tmp_path):
 def test_prefixes_need_feature_level_6(one, make_cluster):
     old = make_cluster(1, binary=releases.level_5())
     k = create(one)
-    assert "target: cannot use --prefix" in run_mirror(one[0], old[0], k, *flags("a"), code=1)
+    assert "target: cannot use --prefix" in run_mirror(one[0], old[0], k, *flags(k), code=1)
     old.binary = SENNIT
     new = old.add()
     assert "not available until all servers" in new.ask("KEYSPACE", "FEED", "default", "PREFIX", 1)

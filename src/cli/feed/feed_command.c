@@ -104,8 +104,7 @@ static void remove_all_streams(struct feed_job *job)
 
 static bool add_keyspace_streams(struct feed_job *job, const char *id)
 {
-    return (feed_check_prefixes(&job->reader.link, job->reader.options.prefixes, job->keyspace) &&
-            feed_reader_add_keyspace(&job->reader, job->keyspace, id)) ||
+    return feed_reader_add_keyspace(&job->reader, job->keyspace, id) ||
            print_failure("%s", job->reader.link.error);
 }
 
@@ -279,6 +278,10 @@ static bool start_feed_job(struct feed_job *job, const struct cli_target *target
     if (fcntl(STDOUT_FILENO, F_GETFD) < 0) return feed_lines_report_error(errno);
     if (job->file.name != NULL && !cursor_file_open(&job->file, job->file.name)) return false;
     if (!feed_reader_open(&job->reader, target, &options))
+        return print_failure("%s", job->reader.link.error);
+    /* A reader that resumes must still get the deletes of an ADOPT that has taken its prefixes. */
+    if (job->file.fd < 0 &&
+        !feed_check_prefixes(&job->reader.link, job->reader.options.prefixes, job->keyspace))
         return print_failure("%s", job->reader.link.error);
     if (!add_keyspace_streams(job, is_from_now ? "$" : "0")) return false;
     install_signal_handlers();

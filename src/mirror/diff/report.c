@@ -83,9 +83,6 @@ static int prepare(struct comparer *c, const struct mirror_options *o, struct bu
         if (!carried_contains(buf_bytes(names), "", bytes_of_str(o->keyspaces.items[i])))
             return print_problem("%s: %s", o->keyspaces.items[i],
                                  error_by_code(ERROR_NOKEYSPACE)->text);
-    for (int i = 0; i < o->keyspaces.n; i++)
-        if (!feed_check_prefixes(&c->sides[SIDE_SOURCE].link, &o->prefixes, o->keyspaces.items[i]))
-            return print_problem("%s", c->sides[SIDE_SOURCE].link.error);
     return o->keyspaces.n > 0 ? select_keyspaces(c, o, names) : 0;
 }
 

@@ -8,6 +8,7 @@
 #include <stdlib.h>
 
 #include "base/minmax.h"
+#include "base/text.h"
 #include "host/os/allocation.h"
 #include "libclient/job_mode.h"
 #include "mirror/feed/parse.h"
@@ -123,11 +124,30 @@ static bool prefix_fits_keyspace(const char *prefix, const char *keyspace)
            (strlen(prefix) <= len || prefix[len] == ':');
 }
 
+/* A keyspace that the user may not see counts as absent. */
+static bool check_prefixes_of_default(struct cluster_link *link, const struct arg_list *prefixes)
+{
+    char owner[MANIFEST_NAME_MAX + 1] = "";
+
+    for (int i = 0; i < prefixes->n; i++) {
+        copy_to_str(owner, sizeof owner, manifest_key_prefix(bytes_of_str(prefixes->items[i])));
+        if (owner[0] == 0 || strcmp(owner, "default") == 0) return true;
+        const struct resp_value *info = link_call(link, COMMAND_WORDS("KEYSPACE", "INFO", owner));
+        if (info == NULL) return false;
+        if (info->kind == VALUE_ERROR || value_map_get(info, "database") != NULL) return true;
+    }
+    return link_fail(link,
+                     "no --prefix can match a key of keyspace 'default'; the keys that start with "
+                     "'%s' belong to keyspace '%s', so name that keyspace",
+                     prefixes->items[prefixes->n - 1], owner);
+}
+
 bool feed_check_prefixes(struct cluster_link *link, const struct arg_list *prefixes,
                          const char *keyspace)
 {
-    bool fits = prefixes == NULL || prefixes->n == 0 || strcmp(keyspace, "default") == 0;
+    bool fits = prefixes == NULL || prefixes->n == 0;
 
+    if (!fits && strcmp(keyspace, "default") == 0) return check_prefixes_of_default(link, prefixes);
     for (int i = 0; !fits && i < prefixes->n; i++)
         fits = prefix_fits_keyspace(prefixes->items[i], keyspace);
     if (fits) return true;

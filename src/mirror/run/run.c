@@ -2,6 +2,7 @@
 /* Chooses the protocol of `sennit mirror` by the feature levels of both clusters. See mirror.h. */
 #include "libclient/report.h"
 #include "mirror/diff/compare.h"
+#include "mirror/feed/parse.h"
 #include "mirror/legacy/legacy.h"
 #include "mirror/standby/session.h"
 
@@ -55,19 +56,48 @@ static int run_below_level_5(const struct mirror_options *options, const char *s
     return legacy_mirror_run(options);
 }
 
+/* Returns whether the target may have keys with the prefixes through its copy of `default`, even if
+ * another keyspace of the source has adopted those keys. `stream` has the prefixes in its name. */
+static bool may_follow_adoption(const struct mirror_options *options, struct bytes stream)
+{
+    struct target t;
+    struct target_keyspace *k;
+    struct keyspace_state state;
+    struct stream_name_parts name;
+    bool follows = target_open(&t, &options->to) == MIRROR_OK &&
+                   target_get(&t, BYTES_OF("default"), &k) == MIRROR_OK &&
+                   get_saved_state(k, &state) && parse_feed_stream_name(stream, &name) &&
+                   bytes_equal(keyspace_state_prefixes(&state), name.prefixes);
+
+    for (int i = 0; !follows && t.link.is_open && i < options->prefixes.n; i++) {
+        const struct bytes owner = manifest_key_prefix(bytes_of_str(options->prefixes.items[i]));
+        follows = owner.len > 0 && target_get(&t, owner, &k) == MIRROR_OK &&
+                  get_saved_state(k, &state) && (state.flags & KEYSPACE_IS_ADOPTED) != 0;
+    }
+    target_close(&t);
+    return follows;
+}
+
 /* Returns whether a cluster accepts the values of --prefix, and prints an error if not. The target
  * needs the same feature level as the source, because it stores the names of the streams. */
 static bool accepts_prefixes(const struct mirror_options *options, const struct cli_target *address,
                              const char *side)
 {
+    const struct resp_value *catalog = NULL;
     struct feed_reader r;
 
     if (options->prefixes.n == 0) return true;
     bool ok = feed_reader_open(&r, address,
                                &(struct feed_reader_options){.prefixes = &options->prefixes}) &&
-              feed_reader_list_streams(&r, "*") != NULL;
-    for (int i = 0; ok && address == &options->from && i < options->keyspaces.n; i++)
-        ok = feed_check_prefixes(&r.link, &options->prefixes, options->keyspaces.items[i]);
+              (catalog = feed_reader_list_streams(&r, "*")) != NULL;
+    const bool is_source = address == &options->from;
+    const bool skips_default = ok && is_source && catalog->n == 1 &&
+                               arg_list_contains(&options->keyspaces, "default") &&
+                               may_follow_adoption(options, value_text(catalog + 1));
+
+    for (int i = 0; ok && is_source && i < options->keyspaces.n; i++)
+        ok = (skips_default && strcmp(options->keyspaces.items[i], "default") == 0) ||
+             feed_check_prefixes(&r.link, &options->prefixes, options->keyspaces.items[i]);
     if (!ok) print_problem("%s: cannot use --prefix: %s", side, r.link.error);
     feed_reader_close(&r);
     return ok;

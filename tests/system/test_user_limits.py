@@ -188,7 +188,17 @@ def test_the_rules_need_feature_level_6(server, make_cluster, tmp_path):
     done = run("server", "--data", tmp_path / "data", "--client", f"127.0.0.1:{free_port()}",
                "--peer", f"127.0.0.1:{free_port()}", "--http", "off", "--max-feature-level", 5,
                "--initial-users-file", tmp_path / "users")
-    assert done.returncode != 0 and "need feature level 6" in done.stderr
+    assert done.returncode != 0 and "cannot create the cluster" in done.stderr
+    assert "need feature level 6" in done.stderr
+
+
+def test_a_member_starts_with_rules_above_its_max_feature_level(make_cluster, tmp_path):
+    (tmp_path / "users").write_text("user default on nopass ~* +@all\nuser app on >p db=1\n")
+    member = make_cluster(1, args=["--initial-users-file", tmp_path / "users"])[0]
+    member.terminate()
+    member.args += ["--max-feature-level", "5"]
+    member.start()
+    wait_until(lambda: member.ask("ACL", "USERS") == [b"app", b"default"])
 
 
 def test_limits_with_certificates_and_a_killed_leader(make_cluster):

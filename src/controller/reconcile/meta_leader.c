@@ -38,6 +38,15 @@ static void set_meta_text(struct meta_text *t, struct bytes from)
 
 static void create_cluster_metadata(struct server *s, struct meta_change *change)
 {
+    if (peer_allowed_feature_level(s) < META_FEATURE_USER_LIMITS &&
+        s->config.initial_users.len > 0 && meta_users_have_limits(s->config.initial_users)) {
+        server_exit(s, 2,
+                    "cannot create the cluster: the rules max-clients, max-rate, db= and resetdbs "
+                    "in initial-users-file need feature level %d; remove those rules or "
+                    "max-feature-level",
+                    META_FEATURE_USER_LIMITS);
+        return;
+    }
     struct meta_server self = {
         .id = s->identity.server, .state = SERVER_ACTIVE, .join_incarnation = s->incarnation};
     set_meta_text(&self.name, bytes_of_str(s->identity.name));

@@ -105,11 +105,12 @@ static void load_initial_users(const struct config *c, struct initial_users *out
                          why.text, details);
     } else if (c->max_feature_level < META_FEATURE_USER_LIMITS &&
                meta_users_have_limits((struct bytes){out->record, out->len})) {
-        config_add_error(problems,
-                         "%s: the rules max-clients, max-rate, db= and resetdbs need feature level "
-                         "%d; remove those rules or max-feature-level",
-                         config_location(c, SETTING_INITIAL_USERS_FILE).at,
-                         META_FEATURE_USER_LIMITS);
+        /* An existing cluster ignores the file. meta_leader.c refuses to create a new one. */
+        config_add_warning(
+            problems,
+            "%s: the rules max-clients, max-rate, db= and resetdbs need feature level "
+            "%d; to create a cluster, remove those rules or max-feature-level",
+            config_location(c, SETTING_INITIAL_USERS_FILE).at, META_FEATURE_USER_LIMITS);
     }
     warn_if_world_accessible(config_location(c, SETTING_INITIAL_USERS_FILE).at,
                              c->initial_users_file, problems);

@@ -329,3 +329,13 @@ def test_a_switchover_keeps_the_keys(make_cluster, resharded):
         assert c("LOCK", "RELEASE", "own:spread", token) == 1
         assert c("EXISTS", *spread) == 0
     assert count_logged_orphans(target) == 0
+
+
+def test_the_error_of_another_mode_names_the_command(make_cluster):
+    server = make_cluster(1)[0]
+    write(server, "KEYSPACE CREATE p MODE primary")
+    with server.conn() as c:
+        attach = ("LOCK", "ATTACH", "p:lock", 5, "p:key")
+        assert "LOCK" in c(*attach)
+        assert c.transaction(("SET", "p:key", 1), attach) == c(*attach)
+        assert "FENCE requires MODE raft" in str(c.transaction(("FENCE", "p:lock", 5)))

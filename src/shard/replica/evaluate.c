@@ -378,6 +378,16 @@ bool evaluation_run_commands(struct shard *s, const struct shard_request *q, str
                                                      : run_commands(s, q, reply, may_write_now);
 }
 
+/* Returns the name of the request's first FENCE or LOCK ATTACH, for an error of the mode. */
+static const char *find_guard_name(const struct shard_request *q)
+{
+    uint32_t i = 0;
+
+    while (i + 1 < q->n_commands && !command_guards_exec(q->commands[i]))
+        i++;
+    return q->commands[i]->name;
+}
+
 bool evaluation_run_checked(struct shard *s, const struct shard_request *q, struct reply *reply,
                             bool may_write_now)
 {
@@ -390,7 +400,7 @@ bool evaluation_run_checked(struct shard *s, const struct shard_request *q, stru
     if (corruption_was_encountered(s))
         s->eval.refusal = evaluation_failed_read_refusal(s, q);
     else if (fence_error != ERROR_NONE)
-        shard_reply_error(s, reply, fence_error, "fence");
+        shard_reply_error(s, reply, fence_error, find_guard_name(q));
     else
         reply_null_array(reply);
     return false;
@@ -684,7 +694,7 @@ static enum txn_vote run_txn_commands(struct shard *s, const struct shard_reques
     const size_t start = reply->out->len;
 
     if (fence_error != ERROR_NONE) {
-        shard_reply_error(s, reply, fence_error, "fence");
+        shard_reply_error(s, reply, fence_error, find_guard_name(q));
         return TXN_VOTE_ERROR;
     }
     if (!watch_keys_are_unchanged(s, q)) return TXN_VOTE_WATCH_CHANGED;

@@ -163,16 +163,17 @@ static void append_missing_acl_rule(struct buf *out, const char *denial)
 {
     static const char before[] = "permissions to run the '";
     const char *command = strstr(denial, before);
-    char rule[64];
+    char rule[64] = "alldbs";
 
-    if (command == NULL) {
+    if (command != NULL) {
+        command += sizeof before - 1;
+        snprintf(rule, sizeof rule, "+%.*s", (int)strcspn(command, "'"), command);
+    } else if (strstr(denial, "permissions to access database") == NULL) {
         buf_putf(out, "        the user lacks a key pattern, such as ~orders:* for one "
                       "keyspace or ~* for all keys;\n"
                       "        add the pattern with ACL SETUSER, or use another --user\n");
         return;
     }
-    command += sizeof before - 1;
-    snprintf(rule, sizeof rule, "+%.*s", (int)strcspn(command, "'"), command);
     buf_putf(out, "        use another --user, or grant the permission: ACL SETUSER ");
     append_shell_value(out,
                        current.completed.user != NULL   ? current.completed.user

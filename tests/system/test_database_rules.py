@@ -4,7 +4,7 @@ import itertools
 
 import pytest
 
-from cluster import Cluster, wait_until
+from cluster import Cluster, run, wait_until
 from feed_reader import Reader
 from redis_servers import Redis
 from test_users import FULL, clients
@@ -227,3 +227,14 @@ def test_no_command_runs_after_a_queued_select_that_is_now_denied(cluster, comma
         assert server.ask("ACL", "SETUSER", "tenant", "db=1") == "OK"
         assert c("EXEC").code == "NOPERM"
         assert c("GET", "live") == b"1"
+
+
+def test_a_tool_names_the_database_rule(make_cluster, tmp_path):
+    server = make_cluster(1)[0]
+    assert server.ask("KEYSPACE", "CREATE", "one", "MODE", "raft", "DATABASE", 1) == "OK"
+    assert server.ask("ACL", "SETUSER", "web", ">p", *FULL, "db=1") == "OK"
+    (tmp_path / "password").write_text("p")
+    done = run("backup", tmp_path / "backup", "--keyspace", "one", "--user", "web",
+               "--password-file", tmp_path / "password", "--server", f"127.0.0.1:{server.port}")
+    assert done.returncode != 0 and "ACL SETUSER web alldbs" in done.stderr
+    assert "key pattern" not in done.stderr

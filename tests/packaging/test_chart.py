@@ -43,6 +43,9 @@ def test_settings_become_variables_with_the_text_of_the_values():
     ("zones: {enable: true}", "enable"),
     ("backup: {to: /backups}", "/backups"),
     ("settings: {join: 'a:16379'}", "the chart sets 'join' itself"),
+    ("settings: {advertise_peer: 'a:1'}", "unknown setting 'advertise_peer'"),
+    ("settings: {NAME: a}", "unknown setting 'NAME'"),
+    ("settings: {max-featur-level: 5}", "unknown setting 'max-featur-level'"),
     ("{zones: {enabled: true}, settings: {zone: a}}", "the chart sets 'zone' itself"),
     ("{backup: {to: 's3://a/b'}, settings: {backup-keep: 1h}}", "the chart sets 'backup-keep'"),
 ])

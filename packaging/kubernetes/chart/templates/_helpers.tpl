@@ -46,6 +46,10 @@ securityContext:
 {{- if or (has $name $fixed) (hasKey $settings $name) }}
 {{- fail (printf "the chart sets '%s' itself; remove it from settings" $name) }}
 {{- end }}
+{{- /* A server would only warn about an unknown variable. */}}
+{{- if or (not $name) (not (has $name ($.Files.Lines "settings.txt"))) }}
+{{- fail (printf "unknown setting '%s'; use a name from docs/reference/settings.md" $name) }}
+{{- end }}
 {{- $_ := set $settings $name $value }}
 {{- end }}
 {{- range $name, $value := $settings }}

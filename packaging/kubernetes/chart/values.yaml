@@ -29,7 +29,9 @@ storage:
 
 tls:
   # A Secret with tls.crt, tls.key and ca.crt, as cert-manager writes it, to use instead of the
-  # certificates in the Secret `sennit`.
+  # certificates in the Secret `sennit`. The certificate needs these DNS names:
+  #   *.sennit-peers.NAMESPACE.svc   for the servers
+  #   sennit.NAMESPACE.svc           for clients, and any other name that they use for the Service
   secretName: ""
 
 zones:

@@ -2,6 +2,7 @@
 /* Starts fetches for the records that requests and effects will read. See fetch.h. */
 #include "store/fetch.h"
 
+#include "base/coroutine.h"
 #include "base/hash.h"
 #include "data/collection/collection.h"
 #include "data/type.h"
@@ -199,6 +200,77 @@ uint64_t store_fetch_effect(struct store *s, const struct effect *e, bool merges
     (void)store_try_read(s, search_element, &(struct element_search){s, e, {0}});
     s->n_read_failures = failures;
     return store_end_deferral(s, outer) ? store_awaited_fetch(s) : 0;
+}
+
+/* Returns whether store_fetch_effect() finds the pages of an effect on an element, except for the
+ * neighbours that a removal may merge, and the index of a hash's field TTLs. */
+static bool has_obvious_pages(const struct effect *e)
+{
+    const uint8_t part = e->field.at[0];
+
+    return e->kind != EFFECT_REMOVE_RANGE && (part == PART_FIELDS || part == PART_LIST ||
+                                              part == PART_ENTRIES || part == PART_CHUNKS);
+}
+
+static bool needs_rehearsal(struct store *s, struct cursor in)
+{
+    const bool is_cold = store_recently_read_engine(s);
+    struct effect e;
+
+    while (effect_decode(&in, &e) == EFFECT_OK)
+        if (e.field.len > 0 && (is_cold || !has_obvious_pages(&e))) return true;
+    return false;
+}
+
+struct rehearsal {
+    struct store *s;
+    struct log_index index;
+    struct cursor in;
+};
+
+/* Stages the effects on elements. Stops at an effect that replaces a collection, because such an
+ * effect takes a failed read for corruption. */
+static void stage_element_effects(const void *arg)
+{
+    struct rehearsal r = *(const struct rehearsal *)arg;
+    const uint64_t failures = r.s->n_read_failures;
+    struct effect e;
+
+    while (r.s->n_read_failures == failures && effect_decode(&r.in, &e) == EFFECT_OK) {
+        if (e.kind == EFFECT_RENAME || e.kind == EFFECT_FLUSH ||
+            (e.flags & EFFECT_WAS_COLLECTION) != 0)
+            return;
+        if (e.field.len > 0) store_stage(r.s, r.index, &e);
+    }
+}
+
+static void end_rehearsal(void *s)
+{
+    store_unwind(s);
+}
+
+uint64_t store_rehearse_entry(struct store *s, struct log_index index, struct cursor in,
+                              int64_t work_max)
+{
+    if (!store_has_keys_on_disk(s) || s->quarantine != NULL || !needs_rehearsal(s, in)) return 0;
+    const uint64_t failures = s->n_read_failures;
+    const struct kv_deferral outer = store_begin_deferral(s, true);
+
+    coroutine_limit_caller(s->config.mem, work_max, end_rehearsal, s);
+    (void)store_try_read(s, stage_element_effects, &(struct rehearsal){s, index, in});
+    coroutine_unlimit_caller(s->config.mem);
+    store_discard_staged_from(s, index);
+    s->n_read_failures = failures;
+    return store_end_deferral(s, outer) ? store_awaited_fetch(s) : 0;
+}
+
+void store_fetch_tree(struct store *s, struct tree_id id)
+{
+    struct engine_key first;
+
+    if (s->root.gen == 0 || !store_has_keys_on_disk(s)) return;
+    engine_key_for_item(&first, s->root.gen, store_page_position(s, id, 0), BYTES_OF(""));
+    (void)start_fetch(&s->fetcher, engine_key_bytes(&first), KV_FETCH_SCAN);
 }
 
 bool store_recently_read_engine(struct store *s)

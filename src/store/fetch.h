@@ -11,7 +11,8 @@
  * and repeats that work when the fetch has ended. If the cache has dropped the record by then, the
  * read goes to the operating system's page cache. No result therefore depends on a fetch.
  *
- * Reads of system items are not deferred, because their users keep state that cannot be undone. */
+ * Reads of system items are not deferred, because their users keep state that cannot be undone. Such
+ * a user can start a fetch beforehand. */
 #pragma once
 
 #include "base/hmap.h"
@@ -53,11 +54,17 @@ uint64_t store_fetch_system_item(struct store *s, struct bytes key);
 /* Like store_fetch_key(), for the next record that applying `e` needs. `merges` means that
  * even an effect which replaces the key reads the old version, as in MODE multi. */
 uint64_t store_fetch_effect(struct store *s, const struct effect *e, bool merges);
+/* Like store_fetch_effect(), for the pages that only applying the effects `in` of the entry `index`
+ * can find, such as those of a range. Stages the effects with up to `work_max` units of work, and
+ * discards them. The store must have all earlier entries, and nothing of this one. */
+uint64_t store_rehearse_entry(struct store *s, struct log_index index, struct cursor in,
+                              int64_t work_max);
+/* Starts a fetch of a collection's first pages, for which nothing waits. */
+void store_fetch_tree(struct store *s, struct tree_id id);
 /* Reads the pages that applying the element effect `e` needs, if a read could be deferred now. */
 void store_read_element_pages(struct store *s, const struct effect *e);
 /* Returns whether recent lookups have read from the storage engine. Each call decrements a counter
- * that such a read sets, so the result eventually becomes false. Check this before
- * store_fetch_effect(), which is too slow to call when all data is in memory. */
+ * that such a read sets, so the result eventually becomes false. */
 bool store_recently_read_engine(struct store *s);
 
 /* Sets whether reads may be deferred, and returns the previous state for store_end_deferral(). */

@@ -117,10 +117,11 @@ def test_a_lock_command_waits_for_its_lock(make_cluster, library):  # noqa: F811
         assert waiting.read() == 1
 
 
-def test_a_multi_master_write_waits_for_the_pages_that_it_only_updates(
-        make_cluster, library):  # noqa: F811
+@pytest.mark.parametrize("mode", ("multi", "paxos"))
+def test_a_write_waits_for_the_pages_that_its_mode_reads(make_cluster, library, mode):  # noqa: F811
+    """MODE multi updates the field's cell, and MODE paxos measures the hash."""
     cluster = make_cluster(0, args=["--request-timeout", "60s"])
-    server, disk = start(cluster, "multi", library)
+    server, disk = start(cluster, mode, library)
     assert server.ask("HSET", "k:h", *[word for m in MEMBERS for word in (m, "old")]) == 8000
     checkpoint(server)
     assert server.terminate() == 0

@@ -22,6 +22,7 @@ CASES = {
     "expire": (("EXPIREAT", key(7), 1 << 33), 1, ("EXPIRETIME", key(7)), 1 << 33),
     "hset": (("HSET", "k:h", member(9), "new"), 0, ("HGET", "k:h", member(9)), b"new"),
     "hdel": (("HDEL", "k:h", member(9)), 1, ("HLEN", "k:h"), N - 1),
+    "zpopmin": (("ZPOPMIN", "k:z"), [member(0), b"0"], ("ZSCORE", "k:z", member(0)), None),
     "zadd": (("ZADD", "k:z", N / 2 + 0.5, member(9)), 0, ("ZRANK", "k:z", member(9)), N // 2),
 }
 
@@ -57,13 +58,15 @@ def start_with_cold_replica(make_cluster, preload, mode):
 @pytest.mark.parametrize("name, mode", [
     (name, mode) for name in CASES for mode in ("raft", "primary", "multi", "paxos")
     if name != "get" or mode == "paxos"])
-@pytest.mark.long_except("get-paxos", "hset-paxos", "zadd-multi", "zadd-raft")
+@pytest.mark.long_except("get-paxos", "hset-paxos", "zadd-multi", "zpopmin-raft")
 def test_a_replica_replies_while_its_read_for_another_server_hangs(
         make_cluster, library, name, mode):  # noqa: F811
     command, reply, read, result = CASES[name]
     cluster, disk = start_with_cold_replica(make_cluster, library, mode)
     replica = cluster[2]
     hot = replica.ask("GET", HOT)
+    if name == "zpopmin":  # Only the index by name is left on disk.
+        assert replica.ask("ZRANGE", "k:z", 0, 1) == [member(0), member(1)]
     disk.order(HANGS, ".sst", "read")
     assert cluster[0].ask(*command) == reply
     wait_until(lambda: int(replica.info()["store_fetches_running"]) > 0, what="a fetch")

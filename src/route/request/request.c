@@ -27,6 +27,8 @@
 #include "shard/multi/replication/site_mirror.h"
 #include "shard/replica/position.h"
 #include "shard/replica/relog.h"
+#include "store/corruption.h"
+#include "store/fetch.h"
 
 /* ---- evaluation at the leader ---- */
 
@@ -572,7 +574,13 @@ bool request_reads_expired_key(struct server *s, struct group_state *gs, struct 
     if (!store_next_expiry_time(shard_store(gs->shard), &first_expiry)) return false;
     if (first_expiry.ms >= s->wall.ms) return false;
     const struct shard_request q = request_to_shard_request(s, r);
-    return shard_request_has_expired_key(gs->shard, &q);
+    struct store *store = shard_store(gs->shard);
+    const uint64_t failures = store_read_failure_count(store);
+    const struct kv_deferral outer = store_begin_deferral(store, true);
+    const bool has_expired_key = shard_request_has_expired_key(gs->shard, &q);
+    if (!store_end_deferral(store, outer)) return has_expired_key;
+    (void)store_clear_failures_since(store, failures);
+    return true;
 }
 
 enum shard_position_state request_check_replica_position(struct server *s,

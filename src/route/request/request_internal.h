@@ -58,7 +58,7 @@ enum shard_position_state request_check_replica_position(struct server *s,
                                                          struct request *r);
 /* Returns whether the request reads a key that has expired by this server's clock but is
  * still stored. A follower must forward such a read to the leader, because only the
- * leader's clock decides expiry. */
+ * leader's clock decides expiry. Also returns true if the check needs a disk read. */
 bool request_reads_expired_key(struct server *s, struct group_state *gs, struct request *r);
 /* Returns whether a follower should send its reads to the leader. A follower whose disk cannot be
  * written receives no entries, and one whose disk cannot be read applies none. */

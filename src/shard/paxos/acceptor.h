@@ -183,6 +183,9 @@ uint64_t acceptor_read_chunked_string(struct shard *s, const struct item *item, 
 void acceptor_track_growth(struct acceptor *a, const struct effect *e);
 /* Discards the remembered size of a collection that another server has changed. */
 void acceptor_invalidate_size(struct acceptor *a, struct bytes key);
+/* Discards the sizes of the collections that the current entry adds to, before the entry is undone.
+ * A size that was measured after the entry's removals would be too low. */
+void acceptor_invalidate_grown_sizes(struct acceptor *a);
 
 /* ---- acceptor_mirror.c ---- */
 /* The hook write_mirrored (shard/mode.h). */

@@ -24,6 +24,7 @@
 #include "data/collection/ordered_walk.h"
 #include "data/type.h"
 #include "shard/paxos/acceptor.h"
+#include "store/fetch.h"
 
 /* The map of upper bounds is emptied when it has this many keys. */
 enum { SIZE_BOUNDS_MAX = 4096 };
@@ -298,6 +299,7 @@ static bool is_collection_too_large(struct shard *s, struct bytes key)
     open_stored_collection(&stored, s, &item);
     const uint64_t n = collection_count(&stored.c, item.type);
     if (n <= PAXOS_ELEMENTS_MAX && (bytes == 0 || bytes > PAXOS_COLLECTION_BYTES_MAX)) {
+        if (!tree_is_single_page(&stored.c.tree)) store_fetch_tree(s->store, stored.c.id);
         bytes = measure_collection_bytes(&stored.c, n, key);
         set_size_bound(s->acceptor, key, bytes);
     }
@@ -305,18 +307,22 @@ static bool is_collection_too_large(struct shard *s, struct bytes key)
     return n > PAXOS_ELEMENTS_MAX || bytes > PAXOS_COLLECTION_BYTES_MAX;
 }
 
+void acceptor_invalidate_grown_sizes(struct acceptor *a)
+{
+    struct bytes key;
+
+    for (struct cursor in = cursor_of(buf_bytes(&a->grown_keys)); get_blob(&in, &key);)
+        acceptor_invalidate_size(a, key);
+}
+
 bool acceptor_exceeds_limits(struct shard *s)
 {
-    struct acceptor *a = s->acceptor;
-    struct cursor in = cursor_of(buf_bytes(&a->grown_keys));
+    struct cursor in = cursor_of(buf_bytes(&s->acceptor->grown_keys));
     bool exceeds = false;
     struct bytes key;
 
     while (!exceeds && get_blob(&in, &key))
         exceeds = is_collection_too_large(s, key);
-    /* The caller undoes the request, including its removals. The sizes that were just
-     * measured may then be too low. */
-    for (in = cursor_of(buf_bytes(&a->grown_keys)); exceeds && get_blob(&in, &key);)
-        acceptor_invalidate_size(a, key);
+    if (exceeds) acceptor_invalidate_grown_sizes(s->acceptor);
     return exceeds;
 }

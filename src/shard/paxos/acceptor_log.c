@@ -691,6 +691,16 @@ static bool do_lookups_match(void *ctx, uint32_t slot, struct bytes lookups)
 
 /* ---- waiting for the disk ---- */
 
+static uint64_t fetch_write(struct shard *s, uint32_t slot, struct bytes payload)
+{
+    if (!is_valid_remote_entry(payload, slot) || !can_log_remote_entry(s)) return 0;
+    const uint64_t tag = fetch_remote_entry(s, payload);
+
+    if (tag != 0) return tag;
+    evaluation_flush_shared_entry(s);
+    return fetch_rehearse_entry(s, (struct log_index){raft_last_index(s->raft).v + 1}, payload);
+}
+
 static uint64_t fetch_lookups(struct shard *s, struct bytes lookups)
 {
     struct cursor in = cursor_of(lookups);
@@ -732,8 +742,7 @@ static uint64_t start_fetches(void *ctx, enum paxos_data data, uint32_t slot, st
 
     if (LIKELY(!store_has_keys_on_disk(s->store))) return 0;
     switch (data) {
-    case PAXOS_DATA_OF_WRITE:
-        return is_valid_remote_entry(body, slot) ? fetch_remote_entry(s, body) : 0;
+    case PAXOS_DATA_OF_WRITE: return fetch_write(s, slot, body);
     case PAXOS_DATA_OF_READ: return fetch_lookups(s, body);
     case PAXOS_DATA_KEYS: return fetch_slot(s, slot, NULL);
     case PAXOS_DATA_STATE: break;

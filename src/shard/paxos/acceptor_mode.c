@@ -126,7 +126,8 @@ static enum error_code check_limits(struct shard *s)
 {
     bool exceeds = false;
 
-    (void)store_try_read(s->store, run_limits_check, &(struct limits_call){s, &exceeds});
+    if (!store_try_read(s->store, run_limits_check, &(struct limits_call){s, &exceeds}))
+        acceptor_invalidate_grown_sizes(s->acceptor);
     return exceeds ? ERROR_PAXOS_LARGE : ERROR_NONE;
 }
 

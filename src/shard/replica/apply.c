@@ -27,6 +27,7 @@
 #include "base/unwind.h"
 #include "shard/evict/access.h"
 #include "shard/quiet_entries.h"
+#include "shard/replica/fetch.h"
 #include "shard/replica/shard_internal.h"
 #include "shard/reshard/hooks.h"
 #include "shard/term_history.h"
@@ -369,6 +370,7 @@ static uint64_t apply_entries(struct shard *s, struct log_index commit, uint64_t
 
         weight += entry_weight(e.payload);
         if (has_effects && staged_upto.v != 0) work += commit_staged(s, staged_upto);
+        if (has_effects && !staged && fetch_delays_next_entry(s, &e)) break;
         if (has_effects && !staged && n % STORE_PREFETCH_BATCH == 0) prefetch_entries(s, e.index.v);
         if ((!staged || !fits) && can_apply_in_steps(s, &e, staged)) {
             /* A small entry gets a whole step, so that it is rarely split. */

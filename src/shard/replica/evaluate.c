@@ -173,8 +173,10 @@ static bool refuse_if_over_limit(struct shard *s, const struct shard_request *q,
                                  struct reply *reply, size_t start)
 {
     const size_t at = reply->out->len;
+    const struct kv_deferral outer = begin_deferral(s, q);
     const enum error_code error = s->mode->hooks.check_limits(s);
 
+    end_deferral(s, outer);
     if (error == ERROR_NONE) return false;
     shard_reply_error(s, reply, error, NULL);
     rollback_request(s, q, reply->out, start, at);

@@ -147,6 +147,24 @@ struct log_index fetch_apply_limit(struct shard *s, struct log_index commit)
     return limit;
 }
 
+uint64_t fetch_rehearse_entry(struct shard *s, struct log_index index, struct bytes payload)
+{
+    if (s->config.work == NULL || apply_is_large_entry(s, &(struct raft_entry){.payload = payload}))
+        return 0;
+    return store_rehearse_entry(s->store, index, entry_effects_cursor(payload, NULL),
+                                (int64_t)steps_work_max(s));
+}
+
+bool fetch_delays_next_entry(struct shard *s, const struct raft_entry *e)
+{
+    if (LIKELY(!store_has_keys_on_disk(s->store)) || s->leader_term.v != 0 ||
+        shard_is_leaderless(s))
+        return false;
+    const uint64_t tag = fetch_rehearse_entry(s, e->index, e->payload);
+    if (tag != 0) s->apply.fetch_tag = tag;
+    return tag != 0;
+}
+
 uint64_t fetch_remote_entry(struct shard *s, struct bytes payload)
 {
     uint32_t left = ROUND_RECORDS_MAX;

@@ -22,6 +22,10 @@ bool fetch_delays_request(struct shard *s, const struct shard_request *q);
 /* Returns the highest index, at most `commit`, that can be applied without waiting for the disk.
  * Starts background reads for the later entries. */
 struct log_index fetch_apply_limit(struct shard *s, struct log_index commit);
+/* Calls store_rehearse_entry() for the next entry to apply or to log, unless that entry is large. */
+uint64_t fetch_rehearse_entry(struct shard *s, struct log_index index, struct bytes payload);
+/* Returns whether a follower must wait for a disk read before it applies `e`, its next entry. */
+bool fetch_delays_next_entry(struct shard *s, const struct raft_entry *e);
 /* Like shard_fetch_keys(), for an entry of another MODE multi or paxos replica. */
 uint64_t fetch_remote_entry(struct shard *s, struct bytes payload);
 /* Returns whether another MODE multi replica's entry must wait for a disk read. */

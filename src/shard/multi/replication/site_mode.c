@@ -11,6 +11,7 @@
 #include "shard/multi/site.h"
 #include "shard/replica/corruption.h"
 #include "shard/replica/position.h"
+#include "store/fetch.h"
 #include "store/readers/export.h"
 
 /* ---- life cycle ---- */
@@ -121,12 +122,25 @@ static bool is_small_write(struct shard *s, const struct shard_request *q)
     return count <= limit;
 }
 
-/* A write in a shared entry cannot be undone, so it must be small. VSET and VDEL cannot share, because all writes of one entry
- * get the same version id (dot), and clients identify concurrent versions by that id. */
+static bool may_read_cold_pages(struct shard *s, const struct shard_request *q)
+{
+    struct item item;
+
+    if (LIKELY(!store_has_keys_on_disk(s->store)) || !store_recently_read_engine(s->store))
+        return false;
+    const uint32_t at = command_next_key(q->commands[0], 0, q->args[0], q->n_args[0]);
+    return at != 0 && q->args[0][at].len <= KEY_MAX &&
+           store_find(s->store, q->args[0][at], &item) && meta_is_crdt_collection(item.meta);
+}
+
+/* A write in a shared entry cannot be undone, so it must be small, and it cannot wait for the disk
+ * after its first change. VSET and VDEL cannot share, because all writes of one entry get the same
+ * version id (dot), and clients identify concurrent versions by that id. */
 static bool can_share_entry(struct shard *s, const struct shard_request *q)
 {
     if (UNLIKELY(q->is_import || q->is_exec)) return false; /* These may have to be undone. */
-    if (q->n_commands > 0 && (q->commands[0]->flags & CF_WRITE) != 0 && !is_small_write(s, q))
+    if (q->n_commands > 0 && (q->commands[0]->flags & CF_WRITE) != 0 &&
+        (!is_small_write(s, q) || may_read_cold_pages(s, q)))
         return false;
     for (uint32_t i = 0; i < q->n_commands; i++)
         if (UNLIKELY((q->commands[i]->flags & CF_MAY_ROLL_BACK) != 0) &&

@@ -26,6 +26,7 @@ static void check_keyspace_writable(struct server *s, struct bytes name,
         return;
     }
     const char *reason = availability_assess_keyspace(s, keyspace).reason;
+    if (reason == NULL && keyspace->policy.mirror) reason = "the keyspace is a read-only mirror";
     if (reason != NULL) http_response_set_text(response, HTTP_STATUS_SERVICE_UNAVAILABLE, reason);
 }
 

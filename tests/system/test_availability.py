@@ -230,6 +230,18 @@ def test_a_single_server_is_ready_and_reports_no_tolerance(make_cluster):
     assert gauge(cluster[0], "shards_leaderless") == {"(meta)": 0, "default": 0}
 
 
+def test_a_mirror_is_not_writable_but_its_server_is_ready(make_cluster):
+    cluster = make_cluster(1, http=True)
+    server, names = cluster[0], ["default", "other"]
+    assert server.ask("KEYSPACE", "CREATE", "other", "MODE", "multi", "MIRROR", "yes") == "OK"
+    assert server.ask("KEYSPACE", "ALTER", "default", "MIRROR", "yes") == "OK"
+    expect_writable(server, names, [])
+    assert get(server, "/readyz?keyspace=default") == (503, "the keyspace is a read-only mirror")
+    assert get(server, "/readyz") == (200, "ok")
+    assert server.ask("KEYSPACE", "ALTER", "default", "MIRROR", "no") == "OK"
+    expect_writable(server, names, ["default"])
+
+
 @pytest.mark.long
 def test_a_full_disk_is_visible_on_servers_that_forward_to_it(make_cluster, tmp_path_factory):
     cluster = make_cluster(0, args=ARGS, http=True)

@@ -205,6 +205,52 @@ def test_no_addition_is_lost_while_all_servers_write_one_key(healed, keyspace):
     cluster.wait_equal_digests(keyspace)  # Different sketches can have the same count.
 
 
+# Commands that create, remove and update a value, for each data type.
+LIFE_CYCLES = [("SET k 1", "DEL k", "APPEND k 1"), ("SET k 1", "GETDEL k", "INCR k"),
+               ("SADD k x", "SREM k x", "SADD k x"), ("SADD k x", "SPOP k", "SADD k x"),
+               ("HSET k f 1", "HDEL k f", "HINCRBY k f 1"), ("RPUSH k x", "LPOP k", "LSET k 0 y"),
+               ("ZADD k 1 x", "ZREM k x", "ZADD k 2 x"), ("ZINCRBY k 1 x", "ZPOPMIN k", "DEL k"),
+               ("JSON.SET k $ [1]", "JSON.DEL k", "JSON.ARRPOP k")]
+
+
+@pytest.mark.parametrize("keyspace", KEYSPACES)
+def test_writes_that_follow_a_transaction_do_not_conflict_with_it(healed, keyspace):
+    _, cluster = healed
+    # Each step has a server, and the indexes of the commands of its transaction.
+    histories = [[(0, "01002")], [(0, "010"), (0, "01")], [(0, "010"), (1, "0")],
+                 [(0, "010"), (1, "1")], [(0, "0"), (1, "10102"), (2, "21")]]
+    for n, history in enumerate(histories):
+        for server, indexes in history:
+            with cluster[server].conn() as c:
+                for i, cycle in enumerate(LIFE_CYCLES):
+                    commands = [words(keyspace, f"serial-{n}-{i}", cycle[int(k)]) for k in indexes]
+                    assert isinstance(c.pipeline([["MULTI"], *commands, ["EXEC"]])[-1], list)
+            meet(cluster, [keyspace])
+    assert [row[3] for server in cluster for row in server.ask("CONFLICTS", keyspace, "COUNT", 1000)
+            if b":serial-" in row[3]] == []
+
+
+@pytest.mark.long
+def test_a_merged_state_has_no_conflict_of_a_writer_with_itself(make_cluster):
+    cluster = make_cluster(3, args=(*ARGS[:2], "--request-timeout", "30s"), partitions=True)
+    writer, reader, absent = cluster
+    create(cluster, "app")
+    assert writer.ask("SET", "app:k", 1) == "OK"
+    meet(cluster, ["app"])
+    absent.kill9()
+    assert writer.ask("DEL", "app:k") == 1
+    wait_until(lambda: reader.ask("GET", "app:k") is None)
+    cluster.isolate(reader)
+    outlive_logs([writer], ["app"])
+    # The send window is full, so this write arrives only as a part of the state.
+    assert writer.ask("SET", "app:k", 2) == "OK"
+    outlive_logs([writer], ["app"])
+    cluster.heal()
+    meet([writer, reader], ["app"], 90)
+    assert int(reader.info()["snapshots_installed"]) > 0
+    assert reader.ask("CONFLICTS", "app") == []
+
+
 @pytest.mark.slow
 def test_a_restart_does_not_extend_a_ttl_that_was_shortened_later(make_cluster):
     cluster = make_cluster(3, partitions=True)

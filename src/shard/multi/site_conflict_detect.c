@@ -121,12 +121,17 @@ static bool resets_up_to(const struct cell_write *w, struct dot increment)
 
 /* Returns whether `w` replaces or removes the value that `d` has removed. A renewal gives a JSON
  * value a new dot, so two deletes may name different versions. The removal mark of `d` then shows
- * that `w` is concurrent. */
+ * that `w` is concurrent.
+ *
+ * All writes of a transaction have the same dot. If `d` has removed a value of its own transaction,
+ * a write that has seen that value has also seen `d`. */
 static bool affects_deleted_value(const struct site_named_cell *at, const struct cell_write *w,
                                   const struct site_delete *d)
 {
-    if (d->is_counter) return resets_up_to(w, d->removed);
-    return write_has_seen(w, d->removed) ||
+    if (w->dot.writer == d->dot.writer) return false;
+    const bool was_visible = !dot_equal(d->removed, d->dot);
+    if (d->is_counter) return was_visible && resets_up_to(w, d->removed);
+    return (was_visible && write_has_seen(w, d->removed)) ||
            (at->name.type == ITEM_JSON && w->kind == WRITE_REMOVE &&
             reg_find_version(&at->cell->reg, d->dot) != NULL);
 }
@@ -446,7 +451,8 @@ bool site_check_merge_conflict(struct shard *s, const struct site_named_cell *me
      * without knowing the delete. The other replica's version vector alone does not show
      * that, because that replica may have merged our state after making the write. So
      * also count a write from a time when some replica still lacked the delete. */
-    if (d != NULL && version_vector_includes(ours->seen, d->dot) &&
+    if (d != NULL && b->dot.writer != d->dot.writer &&
+        version_vector_includes(ours->seen, d->dot) &&
         (!version_vector_includes(theirs->seen, d->dot) || b->time <= d->unreplicated_at_us))
         record_lost_delete(s, merged, d);
     return ours_is_new || theirs_is_new;

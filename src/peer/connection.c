@@ -238,7 +238,7 @@ bool peer_conn_drop_duplicate_dials(struct server *s, struct peer_conn *c)
     return false;
 }
 
-static void on_conn_lost(struct server *s, struct peer_conn *c)
+static void on_conn_lost(struct server *s, struct peer_conn *c, bool is_closed_by_host)
 {
     const struct server_id id = c->id;
     const struct conn_id conn = c->conn;
@@ -272,6 +272,8 @@ static void on_conn_lost(struct server *s, struct peer_conn *c)
         if (find_newer_dial(s, c) == NULL) p->dial_at.ns = since.ns + wait_ms * NS_PER_MS;
         if (p->n_dial_attempts < 16) p->n_dial_attempts++;
         tls_failure_record(s, p, c->tls_failure);
+        /* A refusal arrives within a second. The host also ends attempts that get no reply. */
+        p->was_refused = is_closed_by_host && s->now.ns < since.ns + NS_PER_SEC;
         /* Use the peer's address from the cluster metadata for the next attempt. If the
          * peer has moved, it will announce its new address again. */
         if (p->meta_address.len > 0) p->address = p->meta_address;
@@ -297,7 +299,7 @@ void peer_conn_close(struct server *s, struct peer_conn *c, const char *why)
         a->conn = c->conn;
         a->text = why;
     }
-    on_conn_lost(s, c);
+    on_conn_lost(s, c, false);
 }
 
 /* ---- events ---- */
@@ -390,7 +392,7 @@ void server_peer_closed(struct server *s, struct conn_id conn, const char *why)
     char address[sizeof c->address], name[META_LABEL_MAX];
     memcpy(address, c->address, sizeof address);
     probe_record_result(s, c, PROBE_NO_REPLY, bytes_of_str(why));
-    on_conn_lost(s, c);
+    on_conn_lost(s, c, true);
     if (joins)
         notice_log_event(s, NOTICE_JOINING, 0, LOG_INFO, "lost the connection with %s: %s", address,
                          why);

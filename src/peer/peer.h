@@ -51,6 +51,9 @@ struct peer { /* Another server of the cluster. */
     struct peer_conn *send_conn; /* The connection used for sending to this server, or NULL. */
     struct instant dial_at;      /* Time of the next connection attempt. */
     uint32_t n_dial_attempts;
+    /* The peer's machine closed or refused the last dialed connection, as it does once the process
+     * has exited. The connections to a hung process time out instead. */
+    bool was_refused;
     /* Small messages for the peer that were queued in this event loop iteration and will
      * share one frame. */
     struct buf batch;

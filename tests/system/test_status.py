@@ -3,6 +3,7 @@
 may fail, and what is to be done.  tests/unit/admin/health_test.c has more cases, a line each."""
 import json
 import re
+import time
 
 import pytest
 
@@ -130,11 +131,41 @@ def test_who_is_cut_off_does_not_call_the_others_dead(make_cluster):
     seen = wait_until(lambda: look(lone) if look(lone)["code"] == WEAK else None, 20)
     assert f"1 of 3 replicas is unreachable ({lone.name})" in seen["summary"]
     assert any(f"{lone.name} is partitioned" in a for a in seen["attention"])
+    assert seen["command"] == ""  # The server is running, so it cannot be started.
     assert "127.0.0.1:%d is unreachable or has no majority" % lone.port in \
         " ".join(run("status", "--server", f"127.0.0.1:{lone.port}").stdout.split())
     with remedied(lone, "server_partitioned"):
         cluster.heal()
     wait_until(lambda: health(lone)[0] == WELL, 30)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("tls", [False, pytest.param(True, marks=pytest.mark.long)])
+def test_a_hung_server_gets_a_start_command_only_after_its_exit(make_cluster, tls):
+    cluster = make_cluster(3, tls=tls)
+    s, hung = cluster[0], cluster[2]
+    wait_until(lambda: look(s, *s.tls_cli_flags)["code"] == WELL)
+    hung.pause()
+    wait_until(lambda: look(s, *s.tls_cli_flags)["code"] == WEAK)
+    # This outlasts the connection to the hung server, and the first attempt to replace it.
+    until = time.monotonic() + 12
+    while time.monotonic() < until:
+        assert look(s, *s.tls_cli_flags)["command"] == ""
+    hung.kill9()
+    wait_until(lambda: "--name s3" in look(s, *s.tls_cli_flags)["command"], every_s=0.2)
+
+
+@pytest.mark.slow
+def test_a_server_behind_a_rejecting_firewall_gets_no_start_command(make_cluster, monkeypatch):
+    cluster = make_cluster(3, partitions=True)
+    s = cluster[0]
+    wait_until(lambda: look(s)["code"] == WELL)
+    monkeypatch.setattr(cluster.network, "_dialer", lambda _: None)  # Closes new connections.
+    cluster.isolate(cluster[2])
+    # To the other servers, s3 seems to have exited.
+    wait_until(lambda: "--name s3" in dict_of(s.ask("KEYSPACE", "HEALTH")[0])["command"], 30)
+    seen = look(s)
+    assert seen["headline"].startswith("server s3 is partitioned") and seen["command"] == ""
 
 
 def dict_of(row):

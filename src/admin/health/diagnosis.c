@@ -215,6 +215,10 @@ void diagnosis_run(struct diagnosis *d)
         replace_advice(d, d->problems[i].text + d->problems[i].remedy_at);
         break;
     }
+    /* A partitioned server is running, so a command that starts it would fail. */
+    if (d->counts[PROBLEM_server_partitioned] > 0 && d->n_keyspaces > 0 &&
+        strcmp(d->rows[0].cause, HEALTH_CAUSE_UNREACHABLE) == 0)
+        d->verdict.command.len = 0;
     const struct problem *lost = diagnosis_find(d, PROBLEM_writes_lost, BYTES_OF(""));
     if (lost == NULL) return;
     diagnosis_put_in_headline(d, lost);

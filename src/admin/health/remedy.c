@@ -14,6 +14,7 @@
 #include "context/shell_command.h"
 #include "context/users.h"
 #include "meta/record.h"
+#include "peer/peer.h"
 
 enum { PATH_TEXT_MAX = 4096, RAISED_MB_MIN = 64 };
 
@@ -170,7 +171,10 @@ static bool put_start_command(struct server *s, const struct gather *g, struct s
 
     /* A busy server is executing a long command, and recovers by itself. */
     if (launcher == NULL || part == NULL || part->state == PART_BUSY) return false;
-    if (part->state != PART_LOST && !launcher->restarts_hung_process) return false;
+    const struct peer *p = peer_find(s, id);
+    const bool has_exited = part->state == PART_LOST &&
+                            (p == NULL || (p->send_conn == NULL && p->was_refused));
+    if (!has_exited && !launcher->restarts_hung_process) return false;
     struct buf command = buf_new(s->mem);
     buf_putf(&command, "%s", launcher->start_command);
     bool ok = put_lines_as_words(&command, arguments);

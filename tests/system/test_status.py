@@ -54,6 +54,7 @@ def test_losses_one_after_the_other(make_cluster):
     assert "s3 is unreachable: default and stale cannot tolerate another failure" in text
     assert "server failure: 1 of 3 replicas is unreachable (s3)" in look(first)["summary"]
     assert "restart s3" in text and "healthy: " not in text
+    assert re.search(r"^  to do: .*\n    run: env ", text, re.M), text
 
     second.kill9()
     wait_until(lambda: health(first) == (REFUSES, 0, 0, 0), 20)

@@ -116,7 +116,7 @@ static const char *adapt_advice(const char *advice, char out[STATUS_TEXT_MAX])
 
 /* Prints the advice. On a terminal, a command at the end gets its own line. The command is not
  * wrapped, so that it can be copied. */
-static void print_advice(FILE *out, const char *advice)
+static void print_advice(FILE *out, const char *advice, bool has_shell_command)
 {
     const size_t len = health_find_advice_command(advice);
     char text[STATUS_TEXT_MAX + 32];
@@ -126,8 +126,10 @@ static void print_advice(FILE *out, const char *advice)
     if (advice[len] != 0) fputs(terminal_width() > 0 ? "\n    run: " : " ", out);
     print_escaped(out, hints_adapt_command(bytes_of_str(advice + len)));
     fputc('\n', out);
-    /* An older server adds no connection options. */
-    if (strstr(advice + len, " --server ") == NULL) hints_print(out, advice);
+    /* An older server adds no connection options to the command at the end. A hint about any other
+     * command in the advice would seem to be about the shell command that follows. */
+    if (advice[len] != 0 ? strstr(advice + len, " --server ") == NULL : !has_shell_command)
+        hints_print(out, advice);
 }
 
 /* Prints the headline, followed by advice if there is any. */
@@ -148,7 +150,7 @@ static void print_summary(FILE *out, const struct options *opts, const struct di
                                                            : STYLE_PLAIN,
                       2, text);
     if (d.verdict.help[0] == 0) return;
-    print_advice(out, d.verdict.help);
+    print_advice(out, d.verdict.help, d.verdict.command.len > 0);
     /* A command is not wrapped, so that it can be copied. */
     for (struct bytes c = d.verdict.command; c.len > 0;
          c = pop_item(&d.verdict.more_commands, '\n')) {

@@ -232,7 +232,7 @@ def test_a_killed_import_and_a_killed_mirror_are_problems(make_cluster, redis):
             Import(redis, importing, "--follow") as follower:
         wait_until(lambda: target.ask("GET", "a") == importing.ask("GET", "a") == b"1")
         follower.kill()
-        wait_headline(importing, "import '.*' is not working, but .* is a read-only mirror")
+        wait_headline(importing, "import '.*' is not working, but the data .* is readable")
         # The mirror has been idle for as long as the import has been dead.
         assert document(target)["problems"] == report(target)["attention"] == []
         mirror.kill()
@@ -255,6 +255,17 @@ def test_a_standby_does_not_claim_to_be_writable(make_cluster):
     cluster[2].kill9()
     wait_headline(s, "server s3 is unreachable: .*")
     assert not re.search("writable|can be written", json.dumps(report(s)["attention"]))
+
+
+@pytest.mark.slow
+def test_a_standby_without_its_source_does_not_claim_to_follow(make_cluster):
+    source = make_cluster(1)[0]
+    s = make_cluster(1, args=["--mirror-from", f"127.0.0.1:{source.port}"], http=True)[0]
+    wait_until(lambda: re.search(r"^  default +following +\d", screen(s), re.M), 60, every_s=0.2)
+    source.kill9()
+    wait_headline(s, "standby 'mirror-from' is not working, but the data received so far is "
+                     "readable")
+    assert re.search(r"^  MIRROR +STATE +OLDEST CONTACT\n  default +job failing ", screen(s), re.M)
 
 
 def test_the_commands_of_the_document_work_on_a_cluster_with_users(make_cluster):

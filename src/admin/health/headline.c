@@ -176,7 +176,7 @@ static void put_effects(const struct diagnosis *d, struct buf *out)
 void headline_append(const struct diagnosis *d, struct buf *out)
 {
     const size_t start = out->len;
-    bool is_writable = true;
+    bool is_writable = true, has_only_mirrors = true;
 
     put_causes(d, out);
     if (out->len > start) {
@@ -184,10 +184,14 @@ void headline_append(const struct diagnosis *d, struct buf *out)
         put_effects(d, out);
         return;
     }
-    for (uint32_t i = 0; i < d->n_keyspaces; i++)
+    for (uint32_t i = 0; i < d->n_keyspaces; i++) {
         is_writable = is_writable && d->rows[i].writable;
+        has_only_mirrors = has_only_mirrors && (d->rows[i].is_mirror || is_meta_row(&d->rows[i]));
+    }
     if (is_writable) put_outage(d, out);
     if (is_writable && out->len == start) put_failed_jobs(d, out);
     if (out->len > start)
-        buf_putf(out, ", but %s", health_describe_writability(d->rows, d->n_keyspaces));
+        buf_putf(out, ", but %s",
+                 has_only_mirrors ? "the data received so far is readable"
+                                  : health_describe_writability(d->rows, d->n_keyspaces));
 }

@@ -76,23 +76,36 @@ static void add_eviction_row(struct cell_table *t, const struct resp_value *info
     cell_with_unit(t, "EVICTED KEYS", 0, row_get_integer(info, "evicted_keys"), format_human_count);
 }
 
-static void add_mirror_row(struct cell_table *t, const struct resp_value *info)
+static bool is_standby_job_failing(const struct cluster_snapshot *snap)
+{
+    return diagnosis_find(&snap->diagnosis, PROBLEM_job_failing,
+                          BYTES_OF(REGISTRATION_MIRROR_FROM)) != NULL;
+}
+
+/* The lag was measured at the last contact, so an interrupted mirror shows none. */
+static void add_mirror_row(struct cell_table *t, const struct cluster_snapshot *snap,
+                           const struct resp_value *info)
 {
     const int64_t lag_ms = row_get_integer(info, "mirror_lag_ms"),
                   contact_ms = row_get_integer(info, "mirror_contact_ms");
     const long long copying = row_get_integer(info, "mirror_snapshot_shards");
+    const char *interruption = row_get_integer(info, "mirror_stopped") == 1 ? "stopped"
+                               : is_standby_job_failing(snap)               ? "job failing"
+                               : copying <= 0 && contact_ms > THRESHOLD_mirror_delay_ms
+                                   ? "no contact"
+                                   : NULL;
     char text[UNIT_TEXT_MAX];
 
     cell_text(t, "MIRROR", 0, row_get_text(info, "name"));
-    if (row_get_integer(info, "mirror_stopped") == 1)
-        cell_printf(t, "STATE", CELL_ERROR, "stopped");
+    if (interruption != NULL)
+        cell_printf(t, "STATE", CELL_ERROR, "%s", interruption);
     else if (copying > 0)
         cell_printf(t, "STATE", CELL_WARNING, "snapshot (%lld of %lld shards left)", copying,
                     (long long)row_get_integer(info, "shards"));
     else
         cell_text(t, "STATE", 0, row_get_text(info, "mirror_state"));
-    cell_with_unit(t, "LAG", WARN_IF(lag_ms > THRESHOLD_mirror_delay_ms), lag_ms,
-                   format_human_duration);
+    cell_with_unit(t, "LAG", WARN_IF(lag_ms > THRESHOLD_mirror_delay_ms),
+                   interruption != NULL ? -1 : lag_ms, format_human_duration);
     if (contact_ms < 0)
         cell_printf(t, "OLDEST CONTACT", CELL_WARNING, "none yet");
     else
@@ -183,7 +196,7 @@ void keyspace_features_print(struct screen *screen, const struct cluster_snapsho
     for (uint32_t i = 0; i < snap->n_keyspaces; i++) {
         const struct resp_value *info = snap->keyspace_infos[i].reply;
         if (row_get_integer(info, "evicted_keys") >= 0) add_eviction_row(&evictions, info);
-        if (!row_is(info, "mirror_state", "")) add_mirror_row(&mirrors, info);
+        if (!row_is(info, "mirror_state", "")) add_mirror_row(&mirrors, snap, info);
         add_region_row(&regions, snap, info);
     }
     add_region_row(&regions, snap, NULL);

@@ -123,12 +123,9 @@ def test_without_a_healthy_replica_nothing_changes(cluster, mode):
     report = health(server, name)
     assert report["writable"] == 1 and b"no healthy replica" in report["why"]
     status = " ".join(cli(server, "status").stdout.split())
-    if mode == "primary":  # The summary may be about another keyspace with FAILOVER manual.
-        assert all(f"{name} on {s.name}: the replica has corrupt" in status for s in cluster)
-    else:
-        assert status.startswith("data is corrupt, and no replica can repair it")
-        assert f"some keys of {name} fail" in status
-        assert text(report["help"]) in status
+    assert status.startswith("data is corrupt, and no replica can repair it")
+    assert f"some keys of {name} fail" in status
+    assert text(report["help"]) in status
 
     # The advice ends the problem.
     if mode == "multi":

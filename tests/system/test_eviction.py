@@ -367,16 +367,17 @@ def test_writing_20_times_the_limit_causes_no_oom_and_no_growth(make_cluster, ma
 def test_status_reports_a_keyspace_that_cannot_evict(make_cluster, make_cache):
     one = make_cluster(1)  # The shared cluster has full keyspaces of other tests.
 
-    def status():
-        return run("status", "--server", f"127.0.0.1:{one[0].port}")
+    def status(*args):
+        return run("status", "--server", f"127.0.0.1:{one[0].port}", *args)
 
     cache = make_cache(one, 40, "MODE raft")
     cache.fill_until_oom()
     refusing = status()
     assert refusing.returncode != 0
-    assert "no key can be evicted" in " ".join(refusing.stdout.split())
+    assert refusing.stdout.startswith("a keyspace has reached its MAXMEMORY: writes to ")
+    assert "no key can be evicted" in " ".join(status("--all").stdout.split())
     cache.alter("EVICT", "lru")
-    wait_until(lambda: "no key can be evicted" not in " ".join(status().stdout.split()))
+    wait_until(lambda: "has reached its MAXMEMORY" not in status().stdout)
 
 
 def test_without_a_policy_only_writes_that_add_data_fail(three, make_cache):

@@ -181,6 +181,20 @@ def test_status_names_a_hung_disk_once(make_cluster, library):
     wait_until(lambda: run(*args).returncode == 0, 30)
 
 
+@pytest.mark.slow
+def test_status_fits_on_one_screen_while_a_disk_with_many_shards_is_full(make_cluster, library):
+    cluster, disks = start(make_cluster, library, 3, {**KEYSPACES, "raft": "MODE raft SHARDS 32"})
+    cluster.wait_ready()
+    args = ("status", "--server", f"127.0.0.1:{cluster[1].port}")
+    disks[0].order(errno.ENOSPC, WAL, "write")
+    assert cluster[1].ask("SET", "multi:a", 1) == "OK"
+    wait_until(lambda: run(*args, "--all").stdout.count("  ! shard ") > 32, 30, every_s=0.2)
+    screen = run(*args).stdout
+    disks[0].order(0)
+    assert len(screen.splitlines()) <= 24 and " more like this" in screen, screen
+    assert screen.count("  ! ") == screen.count("  ! shard ") == 1, screen
+
+
 @pytest.mark.long
 def test_all_servers_continue_while_an_unsynced_write_hangs(make_cluster, library, tmp_path):
     cluster, disks = start(make_cluster, library, 4, KEYSPACES)

@@ -86,6 +86,7 @@ def test_a_keyspace_that_refuses_writes_is_told_though_a_majority_is_there(make_
     assert isinstance(reply, Error) and reply.code in ("NOQUORUM", "UNCERTAIN")
     text = run("status", "--server", f"127.0.0.1:{s.port}").stdout
     assert text.startswith(f"server {victim.name} is unreachable: writes to p fail; default cannot")
+    text = run("status", "--all", "--server", f"127.0.0.1:{s.port}").stdout
     assert re.search(r"! Writes to p have failed since \d\d:\d\d UTC, but reads work: ", text)
     assert f"({victim.name})" in text
 

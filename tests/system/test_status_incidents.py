@@ -20,8 +20,8 @@ from test_metrics import Metrics
 from test_regions import start
 
 
-def screen(server):
-    return run("status", "--server", f"127.0.0.1:{server.port}").stdout
+def screen(server, *args):
+    return run("status", "--server", f"127.0.0.1:{server.port}", *args).stdout
 
 
 def report(server):
@@ -72,7 +72,8 @@ def test_a_lost_region(make_cluster):
         "s1": True, "s2": True, "s3": False}
 
     text = wait_until(lambda: "failover home" in (text := screen(s)) and text)
-    assert text.index("  SERVER ") < text.index("  ! ") < text.index("  KEYSPACE ")
+    full = screen(s, "--all")
+    assert full.index("  SERVER ") < full.index("  ! ") < full.index("  KEYSPACE ")
     assert re.search(r"^  home .* already fails$", text, re.M), text
     assert "majority of the cluster metadata" not in text
     assert "--server 127.0.0.1:" in document(s)["health"]["help"]
@@ -103,6 +104,33 @@ def test_a_full_keyspace_is_not_blamed_on_its_leader(make_cluster):
     create(s, "small", "MODE raft MAXMEMORY 1mb")
     wait_until(lambda: "OOM" in str(s.ask("SET", f"small:{os.urandom(8).hex()}", "x" * 300_000)))
     wait_headline(s, "a keyspace has reached its MAXMEMORY: writes to small fail")
+
+
+def assert_one_screen(server, problem):
+    """Checks that only --all and --json have the details, which include `problem`."""
+    text, full = screen(server), screen(server, "--all")
+    assert len(text.splitlines()) <= 24 and "  ! " not in text, text
+    for detail in ("APPLIED", "BACKLOG", "BALLOTS", f"  ! {problem}"):
+        assert detail in full and detail not in text, full
+    assert report(server)["attention"][0].startswith(problem)
+
+
+def test_failing_writes_fit_on_one_screen(make_cluster):
+    cluster = make_cluster(3, http=True)
+    s = cluster[0]
+    for name, options in {"multi": "multi", "paxos": "paxos", "all": "primary ACK all",
+                          "small": "raft MAXMEMORY 4mb"}.items():
+        create(s, name, f"MODE {options} SHARDS 4")
+    cluster.wait_ready()
+    wait_until(lambda: "OOM" in str(s.ask("SET", f"small:{os.urandom(8).hex()}", "x" * 300_000)))
+    wait_headline(s, "a keyspace has reached its MAXMEMORY: writes to small fail")
+    assert_one_screen(s, "Writes to small")
+
+    assert s.ask("KEYSPACE", "DROP", "small") == "OK"
+    cluster.wait_ready()
+    cluster[2].kill9()
+    wait_headline(s, "server s3 is unreachable: writes to all fail; default and paxos cannot .*")
+    assert_one_screen(s, "Writes to all")
 
 
 def test_the_clock_offset_excludes_the_link_delay(make_cluster):

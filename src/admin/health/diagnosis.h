@@ -28,7 +28,7 @@ struct problem {
     enum problem_code code;
     bool is_error, is_note;  /* A problem that is neither is a warning. */
     bool fills_memory;       /* The problem explains why the server is at its memory limit. */
-    bool is_in_tables;       /* The tables of servers and keyspaces already show the problem. */
+    bool is_in_tables;       /* The headline and the tables already show the problem. */
     struct bytes kind, name; /* The subject, such as "backup" and "daily". */
     /* The text, then "; ", then the remedy, which starts at the offset `remedy_at`. */
     char text[2 * HEALTH_SUMMARY_MAX];

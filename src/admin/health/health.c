@@ -481,7 +481,8 @@ static void explain_no_redundancy(const struct shard_view *view, struct health *
     } else {
         format_health_text(
             h->reason, "only %s can accept writes until the other replicas have caught up", first);
-        format_health_text(h->advice, "wait; sennit status shows the progress of the new replicas");
+        format_health_text(h->advice,
+                           "wait; sennit status --all shows the progress of the new replicas");
     }
 }
 
@@ -667,8 +668,8 @@ static void name_server_problem(const struct shard_view *view, struct server_id 
                                 struct bytes problem, char out[HEALTH_CAUSE_MAX])
 {
     const enum shard_refusal refusal = refusal_of_text(problem);
-    const char *state = refusal == SHARD_DISK_FULL     ? "has a full disk"
-                        : refusal == SHARD_NO_MEMORY   ? "is at its memory limit"
+    const char *state = refusal == SHARD_DISK_FULL     ? HEALTH_CAUSE_FULL_DISK
+                        : refusal == SHARD_NO_MEMORY   ? HEALTH_CAUSE_NO_MEMORY
                         : refusal == SHARD_LOG_CORRUPT ? "has a corrupt log"
                         : refusal == SHARD_TOO_FEW_REPLICAS
                             ? "has fewer followers than ACK requires"
@@ -679,7 +680,7 @@ static void name_server_problem(const struct shard_view *view, struct server_id 
     if (bytes_equal(problem, BYTES_OF(REFUSAL_QUORUM_FULL)))
         snprintf(out, HEALTH_CAUSE_MAX, "too many servers have a full disk");
     else if (refusal == SHARD_OVER_LIMIT)
-        snprintf(out, HEALTH_CAUSE_MAX, "a keyspace has reached its MAXMEMORY");
+        snprintf(out, HEALTH_CAUSE_MAX, HEALTH_CAUSE_MAXMEMORY);
     else
         snprintf(out, HEALTH_CAUSE_MAX, "server %s %s", meta_server_name(&view->server->meta, id),
                  state);

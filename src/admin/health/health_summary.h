@@ -8,8 +8,11 @@
 #define HEALTH_META_NAME "(meta)" /* The name of the meta shard among the keyspaces. */
 /* The cause of a row whose replicas are unreachable. The headline names the servers instead. */
 #define HEALTH_CAUSE_UNREACHABLE "replicas are unreachable"
-/* This cause follows "server NAME ". */
+#define HEALTH_CAUSE_MAXMEMORY "a keyspace has reached its MAXMEMORY"
+/* The next three causes follow "server NAME ". */
 #define HEALTH_CAUSE_HUNG_DISK "has a disk that does not respond"
+#define HEALTH_CAUSE_FULL_DISK "has a full disk"
+#define HEALTH_CAUSE_NO_MEMORY "is at its memory limit"
 #define HEALTH_CAUSE_UNREPAIRABLE "data is corrupt, and no replica can repair it"
 enum { HEALTH_SUMMARY_MAX = 1200, HEALTH_CAUSE_MAX = 200, UTC_TEXT_MAX = 48 };
 

@@ -132,6 +132,18 @@ static struct problem *add_problem(struct diagnosis *d, enum problem_code code, 
 
 /* ---- rules for keyspaces ---- */
 
+/* Returns whether the headline and the advice say all that matters about `cause`. */
+static bool is_explained_by_headline(const char *cause)
+{
+    static const char *const patterns[] = {
+        HEALTH_CAUSE_UNREACHABLE, HEALTH_CAUSE_MAXMEMORY, "server * " HEALTH_CAUSE_HUNG_DISK,
+        "server * " HEALTH_CAUSE_FULL_DISK, "server * " HEALTH_CAUSE_NO_MEMORY};
+
+    for (size_t i = 0; i < sizeof patterns / sizeof *patterns; i++)
+        if (glob_match(bytes_of_str(patterns[i]), bytes_of_str(cause))) return true;
+    return false;
+}
+
 /* Adds one problem for all keyspaces that have the same health as keyspace `i`. */
 static void check_health(struct diagnosis *d, uint32_t i)
 {
@@ -143,15 +155,11 @@ static void check_health(struct diagnosis *d, uint32_t i)
     for (uint32_t earlier = 0; earlier < i; earlier++)
         if (health_is_same(&d->rows[earlier], row)) return;
     health_describe_problem(row, d->n_keyspaces - i, fact_text(health, "summary"), text);
-    const bool is_server_state = strcmp(row->cause, HEALTH_CAUSE_UNREACHABLE) == 0 ||
-                                 glob_match(BYTES_OF("server * " HEALTH_CAUSE_HUNG_DISK),
-                                            bytes_of_str(row->cause));
-    if (row->level == HEALTH_UNWRITABLE)
-        ADD(d, keyspace_unwritable, name, bytes_of_str(text), fact_text(health, "help"))
-            ->is_in_tables = glob_match(BYTES_OF("* (the server queried) *"), bytes_of_str(text));
-    else
-        ADD(d, keyspace_degraded, name, bytes_of_str(text), fact_text(health, "help"))
-            ->is_in_tables = row->writable && is_server_state;
+    struct problem *p =
+        row->level == HEALTH_UNWRITABLE
+            ? ADD(d, keyspace_unwritable, name, bytes_of_str(text), fact_text(health, "help"))
+            : ADD(d, keyspace_degraded, name, bytes_of_str(text), fact_text(health, "help"));
+    p->is_in_tables = is_explained_by_headline(row->cause);
 }
 
 static void check_regions(struct diagnosis *d, uint32_t i)
@@ -215,7 +223,8 @@ static void check_hot_shard(struct diagnosis *d, uint32_t i)
 }
 
 /* Adds the problem or the lag of a replica on a reachable server. check_health() covers the
- * problems of replicas that execute writes, unless their keyspace never tolerates a failure. */
+ * problems of replicas that execute writes, unless their keyspace never tolerates a failure, or
+ * has no leader and reports unreachable replicas instead. */
 static void check_replica(struct diagnosis *d, struct bytes replica)
 {
     const struct bytes problem = fact_text(replica, "trouble"), name = fact_text(replica, "name");
@@ -224,9 +233,11 @@ static void check_replica(struct diagnosis *d, struct bytes replica)
     if (problem.len == 0 && !is_lagging) return;
     const uint32_t server = find_server(d, name), k = find_keyspace(d, replica);
     const bool is_leader = fact_is(replica, "role", "leader");
-    const bool is_covered = k < d->n_keyspaces && !health_is_limited_by_config(&d->rows[k]) &&
-                            (is_leader || fact_is(replica, "role", "site") ||
-                             fact_is(replica, "role", "acceptor"));
+    const bool is_leaderless = fact_is(replica, "role", "site") ||
+                               fact_is(replica, "role", "acceptor");
+    const bool is_covered =
+        k < d->n_keyspaces && !health_is_limited_by_config(&d->rows[k]) &&
+        (is_leader || (is_leaderless && strcmp(d->rows[k].cause, HEALTH_CAUSE_UNREACHABLE) != 0));
 
     if (server == d->n_servers || !d->servers[server].is_reachable) return;
     if (problem.len > 0 && !is_covered)

@@ -4,9 +4,6 @@
 
 #include "libclient/hints.h"
 
-/* If the cluster has more replicas than this, the healthy ones are listed only with --all. */
-enum { REPLICAS_SHOWN_MAX = 48 };
-
 /* ---- servers ---- */
 
 /* Returns the commands per second between two snapshots, or an empty text if that is unknown. */
@@ -176,31 +173,15 @@ static bool has_uncertain_role(const struct resp_value *row)
     return row_is(row, "role", "candidate") || row_is(row, "role", "unknown");
 }
 
-static bool is_replica_healthy(const struct resp_value *row)
+bool has_notable_backlog(const struct cluster_snapshot *snap)
 {
-    return row_is(row, "trouble", "") &&
-           row_get_integer(row, "lag") < THRESHOLD_replica_lag_entries &&
-           (row_get_integer(row, "leader") > 0 || shard_row_is_authoritative(row)) &&
-           !has_uncertain_role(row);
-}
-
-/* Returns whether server `name` is down or has a hung disk. The details of its replicas then add
- * nothing to the table of servers. */
-static bool has_failed(const struct cluster_snapshot *snap, struct bytes name)
-{
-    const struct snapshot_server *s = cluster_snapshot_find_server(snap, name);
-
-    return s != NULL && (s->has_hung_disk || (!s->connected && s->info.reply == NULL));
-}
-
-bool replicas_need_details(const struct cluster_snapshot *snap)
-{
-    FOR_EACH_ROW (row, snap->shards.reply)
-        if (!is_replica_healthy(row) && !has_failed(snap, row_get_text(row, "name"))) return true;
-    for (uint32_t i = 0; i < snap->sites.n; i++)
-        if (snap->sites.pairs[i].lag_ms >= THRESHOLD_replica_lag_ms &&
-            !has_failed(snap, snap->sites.pairs[i].to))
+    for (uint32_t i = 0; i < snap->sites.n; i++) {
+        const struct site_backlog *p = &snap->sites.pairs[i];
+        const struct snapshot_server *to = cluster_snapshot_find_server(snap, p->to);
+        if (to == NULL || to->has_hung_disk) continue;
+        if (to->connected ? p->lag_ms >= THRESHOLD_replica_lag_ms : to->info.reply != NULL)
             return true;
+    }
     return false;
 }
 
@@ -231,18 +212,9 @@ static void add_replica_row(struct cell_table *t, const struct cluster_snapshot 
 
 void replica_table_print(struct screen *screen, const struct cluster_snapshot *snap)
 {
-    const uint32_t n = snap->shards.reply->n;
     struct cell_table t = cell_table_new(2);
-    uint32_t n_omitted = 0;
 
     FOR_EACH_ROW (row, snap->shards.reply)
-        if (n > REPLICAS_SHOWN_MAX && !screen->all && is_replica_healthy(row))
-            n_omitted++;
-        else
-            add_replica_row(&t, snap, row);
-    fputc('\n', screen->out);
-    cell_table_finish(&t, "", screen);
-    if (n_omitted > 0)
-        fprintf(screen->out, "  %u of %u replicas are healthy and not shown; --all shows them\n",
-                n_omitted, n);
+        add_replica_row(&t, snap, row);
+    cell_table_finish(&t, "\n", screen);
 }

@@ -9,5 +9,5 @@ void server_table_print(struct screen *screen, const struct cluster_snapshot *sn
                         const struct cluster_snapshot *before);
 void keyspace_table_print(struct screen *screen, const struct cluster_snapshot *snap);
 void replica_table_print(struct screen *screen, const struct cluster_snapshot *snap);
-/* Returns whether a replica on a running server has a problem or lags. */
-bool replicas_need_details(const struct cluster_snapshot *snap);
+/* Returns whether a MODE multi replica serves old data, because it lags or is partitioned. */
+bool has_notable_backlog(const struct cluster_snapshot *snap);

@@ -38,7 +38,7 @@ void server_features_print(struct screen *screen, const struct cluster_snapshot 
     print_differing_settings(screen->out, d);
     for (uint32_t i = 0; i < d->n_servers; i++)
         is_shown |= has_two_secrets(&d->servers[i]) ||
-                    (d->servers[i].cluster_secret_fingerprint.len > 0 && !screen->compact);
+                    (d->servers[i].cluster_secret_fingerprint.len > 0 && screen->all);
     for (uint32_t i = 0; is_shown && i < d->n_servers; i++) {
         const struct diagnosis_server *s = &d->servers[i];
         const struct bytes used = s->cluster_secret_fingerprint;

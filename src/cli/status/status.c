@@ -2,9 +2,9 @@
 /* Implements `sennit status`, which prints the cluster's state (cluster_snapshot.h) as
  * text or JSON, once or repeatedly.
  *
- * The compact screen has only the summary, the servers and the keyspaces. With --all, or if a
- * running replica has a problem, the screen also has the shards and the MODE multi and MODE paxos
- * tables. */
+ * The compact screen has the summary, the servers, the problems and the keyspaces, so its length
+ * does not depend on the number of shards. --all adds the replicas and the MODE multi and
+ * MODE paxos tables. */
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -35,8 +35,8 @@ static const char help[] =
     "\n"
     "  Shows whether every keyspace is writable, how many more servers may fail, and\n"
     "  what to do about each problem, with a command to run if one helps. Then lists\n"
-    "  the servers and keyspaces. Shard and replication details appear with --all, or\n"
-    "  if a running replica has a problem. Red text needs action; yellow is a warning.\n"
+    "  the servers and keyspaces. Shard and replication details appear with --all.\n"
+    "  Red text needs action; yellow is a warning.\n"
     "\n"
     "  --watch [SECONDS]        refresh every SECONDS (default 1) until Ctrl-C; if\n"
     "                           the queried server fails, query another server\n"
@@ -81,15 +81,33 @@ static int shown_len(const struct problem *p)
     return is_health ? (int)p->remedy_at - 2 : (int)strlen(p->text);
 }
 
+/* Returns whether an earlier problem says the same as `p` about another shard of the same server or
+ * keyspace. A replica's own description of its problem follows the first colon. */
+static bool repeats_for_another_shard(const struct diagnosis *d, const struct problem *p)
+{
+    if (p->code != PROBLEM_replica_impaired && p->code != PROBLEM_replica_lagging &&
+        p->code != PROBLEM_policy_pending)
+        return false;
+    for (const struct problem *q = d->problems; q < p; q++)
+        if (q->code == p->code && bytes_equal(q->name, p->name) &&
+            strcmp(q->text + strcspn(q->text, ":"), p->text + strcspn(p->text, ":")) == 0)
+            return true;
+    return false;
+}
+
 static void print_problem_list(FILE *out, const struct diagnosis *d, const struct options *opts)
 {
-    uint32_t shown = 0;
+    uint32_t shown = 0, n_repeated = 0;
 
     for (uint32_t i = 0; i < d->n_problems; i++) {
         const struct problem *p = &d->problems[i];
         char text[sizeof p->text + 16];
         snprintf(text, sizeof text, "  %s %.*s", p->is_note ? "note:" : "!", shown_len(p), p->text);
-        if (p->is_in_tables || strcmp(text + 4, d->headline) == 0) continue;
+        if ((p->is_in_tables && !opts->all) || strcmp(text + 4, d->headline) == 0) continue;
+        if (!opts->all && repeats_for_another_shard(d, p)) {
+            n_repeated++;
+            continue;
+        }
         if (shown++ == 0) fputc('\n', out);
         print_styled_line(out, opts,
                           p->is_error  ? STYLE_ERROR
@@ -97,6 +115,7 @@ static void print_problem_list(FILE *out, const struct diagnosis *d, const struc
                                        : STYLE_WARNING,
                           4, text);
     }
+    if (n_repeated > 0) fprintf(out, "    and %u more like this; --all shows them\n", n_repeated);
 }
 
 static const char *plural(uint32_t n)
@@ -201,22 +220,19 @@ static void print_status_screen(FILE *out, const struct options *opts,
         fputs("dashboard: ", out);
         print_styled_line(out, opts, STYLE_PLAIN, 2, text);
     }
-    struct screen screen = {out, opts->coloured, opts->all,
-                            .compact = !opts->all && !replicas_need_details(snap)};
+    struct screen screen = {out, opts->coloured, opts->all, .compact = !opts->all};
     server_table_print(&screen, snap, before);
     print_problem_list(out, &snap->diagnosis, opts);
     server_features_print(&screen, snap);
     keyspace_table_print(&screen, snap);
     reshard_status_print(out, snap);
     keyspace_features_print(&screen, snap);
-    if (screen.compact) {
+    if (opts->all) replica_table_print(&screen, snap);
+    if (opts->all || has_notable_backlog(snap)) site_backlogs_print(&snap->sites, &screen);
+    if (opts->all)
+        acceptor_table_print(snap->shards.reply, &screen);
+    else
         fputs("\n  --all shows shards, replication details and all columns\n", out);
-        return;
-    }
-    replica_table_print(&screen, snap);
-    site_backlogs_print(&snap->sites, &screen);
-    acceptor_table_print(snap->shards.reply, &screen);
-    if (screen.has_omitted_columns) fputs("\n  --all shows more columns\n", out);
 }
 
 /* ---- JSON output ---- */

@@ -70,7 +70,7 @@ void cell_table_finish(struct cell_table *t, const char *before, struct screen *
     t->text.optional_width_max = screen->compact ? COMPACT_WIDTH : 0;
     if (t->text.n_cells > 0) {
         fputs(before, screen->out);
-        screen->has_omitted_columns |= !text_table_print(&t->text, screen->out, screen->coloured);
+        text_table_print(&t->text, screen->out, screen->coloured);
     }
     text_table_free(&t->text);
 }

@@ -30,7 +30,6 @@ struct screen {
     bool coloured;
     bool all;     /* Shows all rows and columns. */
     bool compact; /* Omits optional columns to fit 100 characters, even in a pipe. */
-    bool has_omitted_columns;
 };
 
 struct cell_table {

@@ -175,7 +175,12 @@ def test_a_channel_that_is_denied_in_the_middle_is_not_subscribed(server):
             if not interrupt(c, 1, ("ACL", "SETUSER", "u", "resetchannels", "&{t}*"))[0]:
                 return False
             assert read(subscriber, N) == confirmations("SUBSCRIBE", NAMES, range(1, N + 1))
-            assert subscriber.read().code == "NOPERM" and subscribers(c, "secret") == 0
+            last = subscriber.read()
+            if last == [b"subscribe", b"secret", N + 1]:
+                # The rule came too late, and LAST had no subscriber because of the disconnect.
+                wait_no_subscribers([server])
+                return False
+            assert last.code == "NOPERM" and subscribers(c, "secret") == 0
             return True
     wait_until(attempt, 120)
 

@@ -244,8 +244,8 @@ static void slew_toward(struct clock *c, int64_t target_ms, int64_t step_ms)
     c->offset_ms += left > step_ms ? step_ms : left < -step_ms ? -step_ms : left;
 }
 
-static void classify_local_clock(struct clock *c, int64_t median_ms, int64_t skew_max_ms,
-                                 int64_t follow_max_ms)
+static void classify_local_clock(struct clock *c, int64_t median_ms, int64_t delay_ms,
+                                 int64_t skew_max_ms, int64_t follow_max_ms)
 {
     /* Use hysteresis, so that a clock near the limit does not change state with every
      * reading. */
@@ -253,9 +253,9 @@ static void classify_local_clock(struct clock *c, int64_t median_ms, int64_t ske
 
     c->wall_skew_ms = c->wall_offset_ms - median_ms;
     c->cluster_skew_ms = c->offset_ms - median_ms;
-    c->state = abs_difference(c->wall_skew_ms, 0) > off_ms             ? CLOCK_SKEWED
-               : abs_difference(c->cluster_skew_ms, 0) > follow_max_ms ? CLOCK_DIVERGED
-                                                                       : CLOCK_GOOD;
+    c->state = c->wall_skew_ms > off_ms + delay_ms || c->wall_skew_ms < -off_ms ? CLOCK_SKEWED
+               : abs_difference(c->cluster_skew_ms, 0) > follow_max_ms          ? CLOCK_DIVERGED
+                                                                                : CLOCK_GOOD;
 }
 
 void clock_update_cluster_time(struct clock *c, struct instant now, struct clock_samples *p,
@@ -291,5 +291,5 @@ void clock_update_cluster_time(struct clock *c, struct instant now, struct clock
          * servers. */
         slew_toward(c, median_cluster_time(p), step_ms);
     if (has_majority || c->state != CLOCK_SKEWED)
-        classify_local_clock(c, median_ms, skew_max_ms, follow_max_ms);
+        classify_local_clock(c, median_ms, p->delay_ms, skew_max_ms, follow_max_ms);
 }

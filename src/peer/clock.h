@@ -89,6 +89,9 @@ struct clock_samples {
     int64_t walls[CLOCKS_MAX], times[CLOCKS_MAX];
     uint32_t n_walls, n_times;
     bool has_provisional; /* An estimate is provisional, and so may be much too early. */
+    /* The network delay of the nearest other member. The local wall clock appears to be ahead of
+     * every other clock by at least this much. */
+    int64_t delay_ms;
 };
 
 enum clock_state {

@@ -144,6 +144,11 @@ static bool has_recent_reading(const struct server *s, const struct peer *p)
            s->now.ns < p->clock.received_at.ns + READING_VALID_MS * NS_PER_MS;
 }
 
+static int64_t network_delay_ms(const struct server *s, const struct peer *p)
+{
+    return (int64_t)(rtt_estimate_ns(&s->rtts, p->id) / 2 / NS_PER_MS);
+}
+
 static void update_cluster_time(struct server *s)
 {
     struct clock_samples samples = {.n_walls = 0};
@@ -151,7 +156,10 @@ static void update_cluster_time(struct server *s)
 
     for (uint32_t i = 0; i < s->meta.n_servers; i++) {
         const struct peer *p = peer_find(s, s->meta.servers[i]->id);
-        if (has_recent_reading(s, p)) clock_samples_add(&samples, &p->clock);
+        if (!has_recent_reading(s, p)) continue;
+        const int64_t delay_ms = network_delay_ms(s, p);
+        if (samples.n_walls == 0 || delay_ms < samples.delay_ms) samples.delay_ms = delay_ms;
+        clock_samples_add(&samples, &p->clock);
     }
     clock_update_cluster_time(&s->peer->clock, s->now, &samples, s->meta.n_servers,
                               skew_tolerance_ms(s));
@@ -224,7 +232,7 @@ struct clock_offsets clock_sync_measure_offsets(const struct server *s)
     for (uint32_t i = 0; i < s->meta.n_servers; i++) {
         const struct peer *p = peer_find(s, s->meta.servers[i]->id);
         if (!has_recent_reading(s, p)) continue;
-        const int64_t delay_ms = (int64_t)(rtt_estimate_ns(&s->rtts, p->id) / 2 / NS_PER_MS);
+        const int64_t delay_ms = network_delay_ms(s, p);
         struct clock_estimate corrected = p->clock;
         corrected.wall_offset_ms[0] += delay_ms;
         corrected.wall_offset_ms[1] += delay_ms;

@@ -16,7 +16,8 @@ struct test_server {
     bool is_up;
     int64_t wall_error_ms;
     int64_t monotonic_lag_ms;
-    int64_t send_delay_ms; /* Network delay of the readings that this server sends. */
+    int64_t send_delay_ms;  /* Network delay of the readings that this server sends. */
+    int64_t known_delay_ms; /* The network delay that the server has measured. */
 };
 
 static struct test_server servers[SERVERS_MAX];
@@ -64,7 +65,7 @@ static void broadcast_reading(struct test_server *from, uint32_t i)
 
 static void update_cluster_time(struct test_server *server)
 {
-    struct clock_samples samples = {.n_walls = 0};
+    struct clock_samples samples = {.delay_ms = server->known_delay_ms};
 
     (void)cluster_time_error_ms(server);
     for (uint32_t k = 0; k < n_servers; k++)
@@ -348,6 +349,24 @@ static void servers_that_start_together_catch_up_after_delayed_messages(void **s
     assert_time_within(10);
 }
 
+static void network_delay_does_not_count_as_skew(void **state)
+{
+    enum { DELAY_MS = SKEW_MAX_MS / 3 };
+
+    (void)state;
+    reset_cluster(3);
+    for (uint32_t i = 0; i < 3; i++) {
+        start_server(i);
+        servers[i].send_delay_ms = servers[i].known_delay_ms = DELAY_MS;
+    }
+    servers[0].wall_error_ms = SKEW_MAX_MS - 10;
+    advance_seconds(20);
+    assert_int_equal(servers[0].clock.state, CLOCK_GOOD);
+    servers[0].wall_error_ms = SKEW_MAX_MS + 10;
+    advance_seconds(2);
+    assert_int_equal(servers[0].clock.state, CLOCK_SKEWED);
+}
+
 static void long_running_server_catches_up_slowly(void **state)
 {
     (void)state;
@@ -407,6 +426,7 @@ int main(void)
         cmocka_unit_test(starting_server_catches_up_after_delayed_readings),
         cmocka_unit_test(delayed_first_readings_do_not_make_a_correct_clock_wrong),
         cmocka_unit_test(servers_that_start_together_catch_up_after_delayed_messages),
+        cmocka_unit_test(network_delay_does_not_count_as_skew),
         cmocka_unit_test(long_running_server_catches_up_slowly),
         cmocka_unit_test(delayed_readings_of_set_clocks_cause_no_backward_jump),
         cmocka_unit_test(readings_are_clamped_to_valid_range),

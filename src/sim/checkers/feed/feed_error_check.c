@@ -103,6 +103,7 @@ struct feed_request_state feed_request_capture_state(const struct machine *machi
         .position = position,
         .machine = machine,
         .sent_ns = w->time.now_ns,
+        .sent_at = machine_monotonic_time(machine),
         .last_process_id = w->n_incarnations,
         .is_foreign = w->recovered_ns != 0 && machine->process != NULL &&
                       feed_name_is_foreign(&machine->process->server->meta, &name),
@@ -126,11 +127,15 @@ static bool is_dropped(const struct world *w, struct group_id group)
 }
 
 /* Returns whether the queried server may have stopped waiting for a replica that it could not
- * reach. That takes `request-timeout`, on a clock that may be fast. */
+ * reach. That takes `request-timeout`, on a clock that may be fast or may have skipped that time. */
 static bool may_have_timed_out(const struct world *w, const struct feed_request_state *q)
 {
-    return w->time.now_ns - q->sent_ns >= q->machine->limits.request_timeout_ns / 2 &&
-           !workload_is_fault_free_since(w, q->sent_ns);
+    const uint64_t waited_ns = w->time.now_ns - q->sent_ns;
+    const uint64_t timeout_ns = q->machine->limits.request_timeout_ns;
+
+    if (machine_monotonic_time(q->machine).ns >= q->sent_at.ns + waited_ns + timeout_ns)
+        return true;
+    return waited_ns >= timeout_ns / 2 && !workload_is_fault_free_since(w, q->sent_ns);
 }
 
 /* Returns whether a GONE reply can be justified. A server replies GONE if no replica's log still

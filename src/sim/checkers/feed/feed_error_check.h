@@ -16,6 +16,7 @@ struct feed_request_state {
     const struct feed_position *position;
     const struct machine *machine;
     uint64_t sent_ns;
+    struct instant sent_at;   /* By the queried machine's monotonic clock. */
     uint64_t last_process_id; /* Processes with a higher id started after the request was sent. */
     bool is_foreign;          /* `sennit recover` has made the stream's name invalid. */
     uint32_t replicas;

@@ -357,6 +357,7 @@ def attach(testbed, keyspace):
     ends, stays = (f"{keyspace.name}:{{attached}}public-{word}" for word in ("ends", "stays"))
     for ttl_ms in 86400000, 3000:
         token = testbed.execute("LOCK", "ACQUIRE", name, ttl_ms, "OWNER", "operator")
+        testbed.execute("DEL", ends)  # An interrupted attempt may have left the key and its lock.
         with testbed.conn() as c:
             reply = c.transaction(("HSET", ends, "f", token), ("SET", stays, 0),
                                   ("LOCK", "ATTACH", name, token, ends, stays),

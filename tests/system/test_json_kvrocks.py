@@ -94,8 +94,10 @@ def follows_redis_instead(c, document, command):
     if name in ("JSON.SET", "JSON.MSET", "JSON.MERGE") and not types:
         # Without a match, the servers agree only on adding a member to the root.
         return path != "$.c" or isinstance(document, list)
-    if name == "JSON.MERGE":  # Kvrocks also removes an array element that is set to null.
-        return args == ["null"]
+    if name == "JSON.MERGE":
+        # Kvrocks also removes an array element that is set to null. It does not patch an inner
+        # match again after the match that contains it.
+        return args == ["null"] or (".." in path and len(types) > 1 and args[0][0] in "[{")
     if name == "JSON.ARRINDEX":  # Kvrocks hangs on an empty array.
         return 0 in lengths
     if name == "JSON.ARRINSERT":  # Kvrocks replies null for an index that is out of range.

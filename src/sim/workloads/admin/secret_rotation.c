@@ -17,6 +17,7 @@ enum {
     PAUSE_MIN_MS = 50,
     PAUSE_MAX_MS = 400,
     FORGOTTEN_MAX_MS = 4000,
+    STATUS_CHECKS_MAX = 20,
 };
 
 enum step { STEP_ADD = 0, STEP_EXCHANGE, STEP_REMOVE, STEP_CATCH_UP };
@@ -30,6 +31,7 @@ struct rotation {
     uint32_t first_machine, n_done;
     /* The machine that the operator skips, or PLAN_MACHINES_MAX for none. */
     uint32_t forgotten_machine;
+    uint32_t n_status_checks; /* How often this rotation has waited before STEP_REMOVE. */
     uint64_t n_elections_before, n_refusals_before; /* The counts before the first rotation. */
     bool has_ended;
 };
@@ -133,10 +135,22 @@ static void begin_rotation(struct world *w, struct rotation *r)
         r->n_refusals_before = count_refusals(w);
     }
     r->step = STEP_ADD;
+    r->n_status_checks = 0;
     /* Skipping a server in the rotation counts as a fault, so do that only in plans with faults. */
     r->forgotten_machine = w->plan->faults[0].kind != 0 && prng_chance(&r->prng, 500)
                                ? (uint32_t)prng_below(&r->prng, machines)
                                : PLAN_MACHINES_MAX;
+}
+
+/* Returns whether the operator waits, as the manual says, because a connection still depends on
+ * the old secret. With faults, the operator skips that check. */
+static bool awaits_new_proofs(const struct world *w, struct rotation *r)
+{
+    if (w->plan->faults[0].kind != 0 || r->step != STEP_REMOVE || r->n_done > 0) return false;
+    for (const struct machine *m = w->machines; m < w->machines + w->plan->machines; m++)
+        if (m->process != NULL && peers_count_using_second_secret(m->process->server) > 0)
+            return r->n_status_checks++ < STATUS_CHECKS_MAX;
+    return false;
 }
 
 /* Performs the current step on the next machine. */
@@ -144,6 +158,7 @@ static void advance_rotation(struct world *w, struct rotation *r)
 {
     const uint32_t old = r->new_secret - 1, new = r->new_secret;
 
+    if (awaits_new_proofs(w, r)) return;
     if (r->n_done == 0) r->first_machine = (uint32_t)prng_below(&r->prng, 60);
     struct machine *m = &w->machines[(r->first_machine + r->n_done) % w->plan->machines];
     if (m->index != r->forgotten_machine)
